@@ -70,30 +70,24 @@ pub enum ChatOp {
     /// The record is the job for the message just before [`Advance::to`].
     Announce(Advance),
     Change(ChatChange),
-    /// The record is the notice of an erasure in a room. It acts like [`Self::Delete`], and also deletes the messages at
-    /// the offsets `earlier`, and the room's previous notice of an erasure.
-    DeleteMany {
-        target: u64,
-        created: u64,
-        earlier: OffsetRuns,
-        /// A hash of the erased person's name, which must not stay in the log.
-        author: u64,
-    },
 }
 
 impl ChatOp {
-    /// Returns the oldest log format that can store the operation.
-    pub fn log_format(&self) -> u32 {
-        match self {
-            Self::DeleteMany { .. } => HISTORY_FORMAT,
-            _ => PARTICIPANTS_FORMAT,
-        }
-    }
-
     /// Returns whether the record deletes messages, and tells readers so.
     pub fn is_notice(&self) -> bool {
-        matches!(self, Self::Delete { .. } | Self::DeleteMany { .. })
+        matches!(self, Self::Delete { .. })
     }
+}
+
+/// Makes a [`ChatOp::Delete`] the notice of an erasure in a room. It then also deletes the messages at the offsets
+/// `earlier`, and the room's previous notice of an erasure.
+///
+/// It is no variant of [`ChatOp`], because released programs may match that enum exhaustively.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Erasure {
+    pub earlier: OffsetRuns,
+    /// A hash of the erased person's name, which must not stay in the log.
+    pub author: u64,
 }
 
 /// A change that gets no offset.
@@ -197,8 +191,8 @@ wire! { Compact:
         3 => Delete { target, created },
         4 => Announce(advance),
         5 => Change(change),
-        6 => DeleteMany { target, created, earlier, author as Fixed },
     }
+    struct Erasure { earlier, author as Fixed }
     enum ChatChange {
         0 => Join { person, grant },
         1 => Leave { person },

@@ -4,7 +4,7 @@
 //! extras = flags: varint · [key: bytes] · [expect_key: varint] · [ttl_ms: varint] · [delay_ms: varint]
 //!        · [at_us: zigzag varint] · [log_index: varint · ordinal: varint] · [topic_op]
 //!        · [stream_message] · [stream_op] · [work_op] · [schedule_op] · [original: bytes] · [revocation] · [job_op]
-//!        · [restored] · [chat_op]
+//!        · [restored] · [chat_op] · [erasure]
 //! ```
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use crate::{
-    chat_op::ChatOp,
+    chat_op::{ChatOp, Erasure, HISTORY_FORMAT, PARTICIPANTS_FORMAT},
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
     job::WorkerInfo,
     job_op::{JobOp, Terms},
@@ -45,6 +45,7 @@ const FLAG_REVOCATION: u64 = 1 << 14;
 const FLAG_JOB_OP: u64 = 1 << 15;
 const FLAG_RESTORED: u64 = 1 << 16;
 const FLAG_CHAT_OP: u64 = 1 << 17;
+const FLAG_ERASURE: u64 = 1 << 18;
 
 /// The time at which a delayed record becomes part of its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +102,8 @@ pub struct Extras {
     pub restored: Option<Box<Restored>>,
     /// Set if the record concerns a participant. Needs log format 7.
     pub chat_op: Option<Box<ChatOp>>,
+    /// Set if the record is a notice that deletes many messages. Needs log format 8.
+    pub erasure: Option<Box<Erasure>>,
 }
 
 crate::wire! { Compact: struct Origin { log_index, ordinal } }
@@ -125,6 +128,7 @@ impl Extras {
         job_op: None,
         restored: None,
         chat_op: None,
+        erasure: None,
     };
 
     /// Returns the value for [`super::Record::extras`]: `None` if no field is set.
@@ -200,7 +204,7 @@ impl Extras {
     pub(super) fn size_bytes(&self) -> usize {
         if self.is_change()
             || matches!(self.job_op.as_deref(), Some(JobOp::Step(_) | JobOp::Signal(_)))
-            || matches!(self.chat_op.as_deref(), Some(ChatOp::DeleteMany { .. }))
+            || self.erasure.is_some()
         {
             return self.encode().len();
         }
@@ -236,7 +240,8 @@ impl Extras {
             .max(self.revocation.as_ref().map_or(0, |_| REVOCATIONS_FORMAT))
             .max(self.job_op.as_deref().map_or(0, JobOp::log_format))
             .max(self.restored.as_ref().map_or(0, |_| RESTORE_FORMAT))
-            .max(self.chat_op.as_deref().map_or(0, ChatOp::log_format))
+            .max(self.chat_op.as_ref().map_or(0, |_| PARTICIPANTS_FORMAT))
+            .max(self.erasure.as_ref().map_or(0, |_| HISTORY_FORMAT))
     }
 
     /// Encodes the fields in the oldest log format that can store them, so the bytes are the same before and after the
@@ -267,6 +272,7 @@ impl Extras {
             (FLAG_JOB_OP, self.job_op.is_some()),
             (FLAG_RESTORED, self.restored.is_some()),
             (FLAG_CHAT_OP, self.chat_op.is_some()),
+            (FLAG_ERASURE, self.erasure.is_some()),
         ];
 
         put_varint(
@@ -316,12 +322,15 @@ impl Extras {
         if let Some(op) = &self.chat_op {
             op.put(out);
         }
+        if let Some(erasure) = &self.erasure {
+            erasure.put(out);
+        }
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let flags = reader.varint("record extras")?;
         let has = |flag| flags & flag != 0;
-        if flags >= FLAG_CHAT_OP << 1 || (has(FLAG_DELAY) && has(FLAG_AT)) {
+        if flags >= FLAG_ERASURE << 1 || (has(FLAG_DELAY) && has(FLAG_AT)) {
             return Err(DecodeError::unknown("record extras", flags));
         }
         let key = has(FLAG_KEY).then(|| reader.string("record key")).transpose()?;
@@ -367,6 +376,9 @@ impl Extras {
                 .transpose()?,
             chat_op: has(FLAG_CHAT_OP)
                 .then(|| reader.get("chat action").map(Box::new))
+                .transpose()?,
+            erasure: has(FLAG_ERASURE)
+                .then(|| reader.get("erasure").map(Box::new))
                 .transpose()?,
         })
     }

@@ -156,8 +156,7 @@ impl State {
         {
             return Some(outcome);
         }
-        if let Some(&(ChatOp::Delete { target, created } | ChatOp::DeleteMany { target, created, .. })) =
-            extras.chat_op.as_deref()
+        if let Some(&ChatOp::Delete { target, created }) = extras.chat_op.as_deref()
             && Command::classify(record) == Command::Publish
         {
             return self.deletion_refusal(&record.topic, target, created);

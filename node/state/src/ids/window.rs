@@ -340,6 +340,7 @@ pub(crate) fn content_hash(record: &Record) -> u64 {
             expect_key: None,
             with_next: false,
             chat_op: None,
+            erasure: None,
             job_op: terms.map(|terms| JobOp::Enqueue(terms).into()),
             ..Extras::clone(extras)
         };

@@ -31,7 +31,7 @@ impl Erasures {
 }
 
 impl Rooms {
-    /// Returns the `author` of [`wiber_protocol::chat_op::ChatOp::DeleteMany`].
+    /// Returns the `author` of [`wiber_protocol::chat_op::Erasure`].
     pub fn author_hash(person: &str) -> u64 {
         hash_of(person)
     }

@@ -5,7 +5,7 @@ mod deleting;
 use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_protocol::{
-    chat_op::{ChatChange, ChatOp, ChatOutcome, ChatRefusal, HEADER_QUIET, Seen},
+    chat_op::{ChatChange, ChatOp, ChatOutcome, ChatRefusal, Erasure, HEADER_QUIET, Seen},
     conversation::HEADER_SENDER,
     jobs::QueueChanges,
     rooms::{Grant, MAX_BLOCKS_OF_PERSON, MAX_PARTICIPANTS, MAX_ROOMS_OF_PERSON},
@@ -74,9 +74,7 @@ fn notice(state: &State, target: u64) -> Record {
 fn erasure(state: &State, person: &str, offsets: &[u64]) -> Record {
     let (target, earlier) = offsets.split_last().unwrap();
     let mut record = notice(state, *target);
-    record.extras.as_mut().unwrap().chat_op = Some(Box::new(ChatOp::DeleteMany {
-        target: *target,
-        created: state.topics.get(ROOM).unwrap().created_index,
+    record.extras.as_mut().unwrap().erasure = Some(Box::new(Erasure {
         earlier: earlier.iter().copied().collect(),
         author: Rooms::author_hash(person),
     }));

@@ -7,7 +7,7 @@ use std::{ops::ControlFlow, time::Duration};
 
 use tokio::time::Instant;
 use wiber_protocol::{
-    chat_op::{ChatChange, ChatOp, ChatOutcome, HEADER_ERASED, PARTICIPANTS_FORMAT},
+    chat_op::{ChatChange, ChatOutcome, Erasure, HEADER_ERASED, PARTICIPANTS_FORMAT},
     record::Record,
     rooms::Erased,
     rpc::PublishOutcome,
@@ -202,9 +202,7 @@ impl Calls {
             let count = found.earlier.len() + 1;
             notice.headers.push((HEADER_ERASED.to_owned(), count.to_string()));
             notice.body = format!(r#"{{"deleted":{target},"erased":{count}}}"#).into();
-            notice.extras.get_or_insert_default().chat_op = Some(Box::new(ChatOp::DeleteMany {
-                target,
-                created,
+            notice.extras.get_or_insert_default().erasure = Some(Box::new(Erasure {
                 earlier: found.earlier.iter().copied().collect(),
                 author: Rooms::author_hash(person),
             }));

@@ -51,22 +51,18 @@ impl State {
 
     /// Deletes the messages of `record`, if that is a notice which is about to be stored.
     pub(super) fn delete_for_notice(&mut self, record: &Record) {
-        let name = &record.topic;
-        match record.extras().chat_op.as_deref() {
-            _ if Command::classify(record) != Command::Publish => {}
-            Some(ChatOp::Delete { target, .. }) if !mutant::is_broken(Mutant::DeletionOnlyAnnounced) => {
-                self.delete_messages(name, &[*target]);
-            }
-            Some(ChatOp::DeleteMany {
-                target,
-                earlier,
-                author,
-                ..
-            }) => {
-                self.delete_with_earlier(name, *target, earlier);
-                self.note_erasure(name, *target, *author);
-            }
-            _ => {}
+        let (name, extras) = (&record.topic, record.extras());
+        let Some(&ChatOp::Delete { target, .. }) = extras.chat_op.as_deref() else {
+            return;
+        };
+        if Command::classify(record) != Command::Publish {
+            return;
+        }
+        if let Some(erasure) = &extras.erasure {
+            self.delete_with_earlier(name, target, &erasure.earlier);
+            self.note_erasure(name, target, erasure.author);
+        } else if !mutant::is_broken(Mutant::DeletionOnlyAnnounced) {
+            self.delete_messages(name, &[target]);
         }
     }
 

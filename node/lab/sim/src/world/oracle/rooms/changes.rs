@@ -107,10 +107,10 @@ impl Channel {
         let (op, sender) = (record.extras().chat_op.as_deref(), record.header(HEADER_SENDER));
         let is_own = matches!(op, Some(ChatOp::Send { .. }));
         match op {
-            Some(&ChatOp::Delete { target, .. }) => self.delete_message(record, target)?,
-            Some(ChatOp::DeleteMany { target, earlier, .. }) => {
-                self.erase_messages(record, *target, earlier)?;
-            }
+            Some(&ChatOp::Delete { target, .. }) => match &record.extras().erasure {
+                Some(erasure) => self.erase_messages(record, target, &erasure.earlier)?,
+                None => self.delete_message(record, target)?,
+            },
             _ => self.check_new_message(record, is_own)?,
         }
         let is_chat = self.now.is_room || people_of(self.name).is_some();
@@ -169,8 +169,8 @@ impl Channel {
         is_announcing: bool,
     ) -> Verdict {
         match (outcome, record.extras().chat_op.as_deref()) {
-            (PublishOutcome::Published { offset, .. }, op) => {
-                if matches!(op, Some(ChatOp::DeleteMany { .. })) {
+            (PublishOutcome::Published { offset, .. }, _) => {
+                if record.extras().erasure.is_some() {
                     world.count(Count::RoomsErasedAtOnce);
                 }
                 return self.store(record, offset, is_announcing);
