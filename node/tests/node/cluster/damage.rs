@@ -381,10 +381,11 @@ fn a_key_that_was_loaded_in_bulk_is_read_and_checked_without_its_whole_entry() {
     for batch in 0..40 {
         read(batch * 500);
     }
-    // Check only the median, because the background scrubber also reads from the disk.
-    let mut sizes: Vec<_> = (0..15).map(|batch| read(batch * 500 + 250)).collect();
+    // Check only the median, because the background scrubber also reads from the disk. Any 16 entries can be cached,
+    // because a read that finds its record through a locator pushes no entry out of the cache.
+    let mut sizes: Vec<_> = (0..40).map(|batch| read(batch * 500 + 250)).collect();
     sizes.sort_unstable();
-    assert!((2_000..100_000).contains(&sizes[7]), "{sizes:?}");
+    assert!((2_000..100_000).contains(&sizes[20]), "{sizes:?}");
 
     damage_message(&cluster, node, "x777.");
     let answer = wait_for("the key is repaired", TIMEOUT, || {
