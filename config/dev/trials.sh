@@ -225,10 +225,12 @@ upgrade_from() {
 
 # upgrade_chat COMMIT NODE FORMAT
 upgrade_chat() {
-  local gateway=$root/target/upgrade/wiber-gateway-$1
+  local gateway=$root/target/upgrade/wiber-gateway-$1 package=wiber-gateway
+  # Since 0.5.0, the gateway's program is in the package of its page.
+  if git cat-file -e "$1:server/page/src/main.rs" 2>/dev/null; then package=wiber-page; fi
   need_npm end2end
   [ -x "$gateway" ] ||
-    WIBER_BUILD_PAGE=0 step "gateway-$1" "Building the gateway of $1" build_released "$1" "$gateway" wiber-gateway -p wiber-gateway
+    WIBER_BUILD_PAGE=0 step "gateway-$1" "Building the gateway of $1" build_released "$1" "$gateway" wiber-gateway -p "$package"
   [ "$binaries" != "$programs" ] || build_programs
   WIBER_RELEASED_NODE=$2 WIBER_RELEASED_GATEWAY=$gateway WIBER_RELEASED_FORMAT=$3 \
     step "chat-$1" "Upgrading the nodes and gateways of $1 while users chat" playwright_project upgrade
