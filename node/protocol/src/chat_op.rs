@@ -82,11 +82,11 @@ impl ChatOp {
 /// Makes a [`ChatOp::Delete`] the notice of an erasure in a room. It then also deletes the messages at the offsets
 /// `earlier`, and the room's previous notice of an erasure.
 ///
-/// It is no variant of [`ChatOp`], because released programs may match that enum exhaustively.
+/// This is not a variant of [`ChatOp`], because released programs may match that enum exhaustively.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Erasure {
     pub earlier: OffsetRuns,
-    /// A hash of the erased person's name, which must not stay in the log.
+    /// A hash of the erased person's name. The name itself must not stay in the log.
     pub author: u64,
 }
 

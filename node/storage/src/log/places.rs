@@ -13,7 +13,7 @@ use crate::{
     segment::{position_of, segment_path},
 };
 
-/// Parts with a smaller gap are prefetched as one, because each range costs a request to the disk.
+/// Byte ranges that lie closer together than this are prefetched as one, because each costs a request to the disk.
 const NEAR_BYTES: u64 = 16 << 10;
 
 /// An entry, and the position of its frame in its segment file.
@@ -97,7 +97,7 @@ impl Log {
             return;
         }
         while let Some((index, mut joined)) = parts.next() {
-            // By chance, a part of another file can seem near. That part is then read without an announcement.
+            // A range of another file can have a nearby position by chance. It is then read without a prefetch.
             while let Some((_, near)) =
                 parts.next_if(|(_, next)| (joined.end..joined.end + NEAR_BYTES).contains(&next.start))
             {

@@ -1,8 +1,8 @@
 //! Decides from a measurement whether a node is short of memory.
 //!
-//! New conversations still grow with their next messages, and a full checkpoint or a cut needs more for a while. Together
-//! that is a quarter to two fifths. The state therefore stops growing at 65% of the memory that the node may use, so that
-//! the peak stays near 90%. The rest is for the records that the leader accepts between two measurements.
+//! A node's memory can still rise by 40% after the refusals begin: existing conversations get messages, and a full
+//! checkpoint or a cut needs memory for a while. So the refusals begin at 65% of the memory that the node may use, and
+//! the peak stays near 90%. The last 10% are for the records that the leader accepts between two measurements.
 
 use wiber_protocol::status::{LOW_MEMORY, MemoryStatus};
 

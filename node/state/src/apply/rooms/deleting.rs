@@ -51,7 +51,8 @@ impl State {
 
     /// Deletes the messages of `record`, if that is a notice which is about to be stored.
     pub(super) fn delete_for_notice(&mut self, record: &Record) {
-        let (name, extras) = (&record.topic, record.extras());
+        let name = &record.topic;
+        let extras = record.extras();
         let Some(&ChatOp::Delete { target, .. }) = extras.chat_op.as_deref() else {
             return;
         };
