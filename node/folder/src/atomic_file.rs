@@ -167,7 +167,8 @@ fn reserve_space(disk: &dyn Disk, path: &Path) -> io::Result<()> {
         file.write_at(&[0; RESERVED_BYTES], 0)?;
         file.sync_all()
     };
-    make().map_err(|e| error_with_path(&temporary, "cannot create", &e))
+    make().map_err(|e| error_with_path(&temporary, "cannot create", &e))?;
+    sync_dir(disk, path.parent().unwrap_or(Path::new(".")))
 }
 
 /// Syncs a directory on the machine's own disk. After that, a crash cannot undo the creation, renaming or removal of
@@ -233,6 +234,22 @@ mod tests {
         assert_eq!(files.read(path).unwrap().as_deref(), Some(&b"second"[..]));
         disk.crash(1);
         assert_eq!(files.read(path).unwrap().as_deref(), Some(&b"second"[..]));
+    }
+
+    /// Otherwise, something else can take the space before the next start.
+    #[test]
+    fn reserved_space_survives_a_power_failure() {
+        for seed in 0..32 {
+            let disk = wiber_memory_disk::MemoryDisk::new();
+            let files = DiskFiles(Arc::new(disk.clone()));
+            let path = Path::new("/small");
+            files.replace(path, b"first").unwrap();
+            files.reserve_space(path).unwrap();
+            disk.crash(seed);
+            disk.set_free_bytes(Some(0));
+            files.replace(path, b"second").unwrap();
+            assert_eq!(files.read(path).unwrap().as_deref(), Some(&b"second"[..]));
+        }
     }
 
     /// After a power failure during a rename, the temporary name and the real name can refer to the same file.
