@@ -93,6 +93,7 @@ impl Reader {
         Ok(())
     }
 
+    #[inline]
     pub fn skip(&mut self, what: &'static str, len: usize) -> Result<(), DecodeError> {
         self.ensure_remaining(what, len)?;
         self.buf.advance(len);
@@ -147,7 +148,11 @@ impl Reader {
     }
 
     /// Reads an unsigned LEB128 integer of at most 64 bits.
-    #[inline]
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "the call would take longer than reading one byte"
+    )]
     pub fn varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         match self.buf.first() {
             Some(&byte @ ..0x80) => {
@@ -158,6 +163,7 @@ impl Reader {
         }
     }
 
+    #[inline(never)]
     fn long_varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         let mut value = 0_u64;
         for (at, shift) in (0..64).step_by(7).enumerate() {

@@ -15,7 +15,14 @@ mod row;
 mod set;
 mod sorted;
 
-use std::{cmp::Reverse, ops::Range, sync::Arc};
+use std::{
+    cmp::Reverse,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
 
 use tokio::sync::{Notify, watch};
 use wiber_protocol::pattern::Pattern;
@@ -31,15 +38,28 @@ use super::Index;
 
 /// A search for a pattern's next record gives up after visiting this many topics.
 const MAX_VISITED_TOPICS: usize = 16_384;
+/// New entries are scanned at the latest when they have this size. The log keeps several times as much in memory, so
+/// the scan need not read them from the disk.
+const GROWTH_BYTES: u64 = 8 << 20;
 
 #[derive(Default)]
 pub(crate) struct Locators {
     current: watch::Sender<Arc<LocatorSet>>,
     /// Notified when somebody waits for entries that have no locator.
     pub wanted: Notify,
+    /// Notified each time that the applied entries have grown by [`GROWTH_BYTES`].
+    pub grown: Notify,
+    applied_bytes: AtomicU64,
 }
 
 impl Locators {
+    pub(crate) fn count_applied(&self, entry_bytes: u64) {
+        let before = self.applied_bytes.fetch_add(entry_bytes, Relaxed);
+        if before % GROWTH_BYTES + entry_bytes >= GROWTH_BYTES {
+            self.grown.notify_one();
+        }
+    }
+
     pub(crate) fn current(&self) -> Arc<LocatorSet> {
         self.current.borrow().clone()
     }

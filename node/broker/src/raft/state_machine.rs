@@ -232,6 +232,7 @@ impl StateMachine {
             .wake_for_changes(&self.state.read().jobs.news);
         self.watermarks.notify_background_work(&self.state.read());
         self.watermarks.advance(at.index);
+        self.index.locators.count_applied(entry.bytes().len() as u64);
         Ok(applied)
     }
 

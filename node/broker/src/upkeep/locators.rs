@@ -20,8 +20,8 @@ use crate::{
 };
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// While the log grows fast, it is scanned this often, so that the entries are still in memory.
-const BUSY_PERIOD: Duration = Duration::from_millis(100);
+/// Somebody who waits for locators asks for them this often.
+const ASK_PERIOD: Duration = Duration::from_millis(100);
 /// An entry that cannot be read, or a file that cannot be written, is tried again after this long.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Unless somebody waits for them, the newest entries are scanned when they have 1/`MIN_SCAN_SHARE` of a full index
@@ -49,7 +49,7 @@ impl Replica {
             }
             self.index.locators.wanted.notify_one();
             // The entries may not be flushed yet, so ask again soon.
-            drop(timeout_at(deadline.min(Instant::now() + BUSY_PERIOD), changes.changed()).await);
+            drop(timeout_at(deadline.min(Instant::now() + ASK_PERIOD), changes.changed()).await);
         }
     }
 
@@ -61,7 +61,7 @@ impl Replica {
         self.index.locators.wanted.notify_one();
         if is_known {
             // The entries may not be flushed yet, so the caller should ask again soon.
-            drop(timeout(BUSY_PERIOD, changes.changed()).await);
+            drop(timeout(ASK_PERIOD, changes.changed()).await);
         }
         Instant::now() < deadline
     }
@@ -105,9 +105,7 @@ pub(crate) async fn run_scans(replica: Arc<Replica>) {
         if !read_failures.is_recent() {
             unreadable.clear();
         }
-        let mut has_scanned = false;
         while let Some(entries) = next_entries(&replica, &unreadable, is_wanted) {
-            has_scanned = true;
             let first = entries.start;
             is_wanted &= entries.end < replica.state.read().index.sealed_end();
             if let Err(error) = scan(&replica, entries).await
@@ -126,14 +124,12 @@ pub(crate) async fn run_scans(replica: Arc<Replica>) {
             tokio::task::yield_now().await;
         }
         tidy_memory(&replica, &mut write_failures).await;
-        let until = if has_scanned {
-            Instant::now() + BUSY_PERIOD
-        } else {
-            replica.period_end(PERIOD)
+        is_wanted = tokio::select! {
+            biased;
+            () = replica.index.locators.wanted.notified() => true,
+            () = replica.index.locators.grown.notified() => false,
+            () = replica.await_period(PERIOD) => false,
         };
-        is_wanted = timeout_at(until, replica.index.locators.wanted.notified())
-            .await
-            .is_ok();
     }
 }
 

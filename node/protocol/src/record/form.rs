@@ -233,39 +233,24 @@ pub(super) fn read_record_with(
     })
 }
 
-/// Reads a record with its length, and returns the size of its body. Returns `None` if the record has extras or changes
-/// a group.
-pub(super) fn read_plain_body_len(mut reader: Reader) -> Result<Option<usize>, DecodeError> {
-    let skip_text = |reader: &mut Reader, what| {
-        let len = reader.count(what)?;
-        reader.skip(what, len)
-    };
-    reader.varint("record length")?;
-    let flags = reader.u8("record flags")?;
+/// Skips the fields between a record's Lamport time and its body. Returns false, and skips nothing, if the record has
+/// extras or changes a group.
+#[inline]
+pub(super) fn skip_to_plain_body(reader: &mut Reader, flags: u8) -> Result<bool, DecodeError> {
     if flags & (FLAG_EXTRAS | FLAG_GROUP_OP) != 0 {
-        return Ok(None);
-    }
-    reader.varint("record topic")?;
-    reader.varint("record node")?;
-    skip_text(&mut reader, "record id")?;
-    for what in [
-        "record ts",
-        "record corrected ts",
-        "record error bound",
-        "record lamport",
-    ] {
-        reader.varint(what)?;
+        return Ok(false);
     }
     for _ in 0..2 * reader.count("record headers")? {
-        skip_text(&mut reader, "header")?;
+        let len = reader.count("header")?;
+        reader.skip("header", len)?;
     }
     if flags & FLAG_EXPECT != 0 {
         reader.varint("record expectation")?;
     }
     if flags & FLAG_SENDER != 0 {
-        Sender::read(&mut reader)?;
+        Sender::read(reader)?;
     }
-    Ok(Some(reader.remaining()))
+    Ok(true)
 }
 
 fn read_name(reader: &mut Reader, what: &'static str, names: &[Arc<str>]) -> Result<Arc<str>, DecodeError> {

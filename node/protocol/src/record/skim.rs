@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     Record,
-    form::{read_plain_body_len, read_record, read_record_with},
+    form::{read_record, read_record_with, skip_to_plain_body},
     read_clock_and_count, read_head,
 };
 use crate::codec::{DecodeError, Reader, unzigzag};
@@ -35,6 +35,8 @@ pub struct Undecoded {
     pub corrected_us: i64,
     /// The record's byte range in the batch.
     pub bytes: Range<usize>,
+    /// The size of the body, unless the record has extras or changes a group.
+    plain_body_len: Option<usize>,
 }
 
 impl Undecoded {
@@ -116,7 +118,8 @@ impl Skimmed {
     /// Skims a batch, and returns it with all its records, undecoded.
     pub fn with_records(bytes: Bytes) -> Result<(Self, Vec<Undecoded>), DecodeError> {
         let (skimmed, reader) = Self::read_batch_head(bytes, None)?;
-        let mut records = Vec::with_capacity(skimmed.names().len());
+        let count = reader.clone().count("batch records")?;
+        let mut records = Vec::with_capacity(count.min(1024));
         skimmed.visit_all(reader, |record| records.push(record))?;
         Ok((skimmed, records))
     }
@@ -164,7 +167,7 @@ impl Skimmed {
             let position = self.bytes.len() - reader.remaining();
             let len = reader.count("record")?;
             let behind = reader.remaining() - len;
-            reader.u8("record flags")?;
+            let flags = reader.u8("record flags")?;
             let topic = self.read_name(&mut reader, "record topic")?;
             let node = self.read_name(&mut reader, "record node")?;
             let id = reader.count("record id")?;
@@ -172,17 +175,18 @@ impl Skimmed {
             let ts_us = reader.varint("record ts")?.cast_signed();
             let corrected_us = ts_us.wrapping_add(unzigzag(reader.varint("record corrected ts")?));
             reader.varint("record error bound")?;
+            let lamport = reader.varint("record lamport")?;
+            let is_plain = skip_to_plain_body(&mut reader, flags)?;
+            let rest = reader.remaining().checked_sub(behind).unwrap_or(usize::MAX);
+            reader.skip("record", rest)?;
             visit(Undecoded {
                 topic,
                 node,
                 corrected_us,
-                lamport: reader.varint("record lamport")?,
+                lamport,
                 bytes: position..self.bytes.len() - behind,
+                plain_body_len: is_plain.then_some(rest),
             });
-            reader.skip(
-                "record",
-                reader.remaining().checked_sub(behind).unwrap_or(usize::MAX),
-            )?;
         }
         Ok(count)
     }
@@ -203,7 +207,7 @@ impl Skimmed {
 
     /// Returns [`Record::stored_bytes`] of a record of this batch. Decodes the record only if it has extras.
     pub fn stored_bytes(&self, record: &Undecoded) -> Result<usize, DecodeError> {
-        match read_plain_body_len(Reader::new(self.bytes.slice(record.bytes.clone())))? {
+        match record.plain_body_len {
             Some(len) => Ok(len),
             None => Ok(self.record(record.bytes.start)?.stored_bytes()),
         }

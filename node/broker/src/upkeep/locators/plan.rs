@@ -11,10 +11,9 @@ const MAX_INPUTS: usize = 16;
 /// A locator covers at most this many full index segments, or 16 GiB of log. That bounds the disk space of a merge, and
 /// the time to rebuild a damaged file.
 const MAX_SEGMENTS: u64 = 256;
-/// Locators leave the memory when they have 1/`SAVED_SIZE_SHARE` of a full index segment's size, or cover
-/// 1/`SAVED_LOG_SHARE` of it. A start must scan the entries of the others again.
+/// Locators leave the memory when they have 1/`SAVED_SIZE_SHARE` of a full index segment's size, or cover as much log as
+/// one. A start must scan the entries of the others again, but each file's syncs compete with those of the log.
 const SAVED_SIZE_SHARE: u64 = 128;
-const SAVED_LOG_SHARE: u64 = 4;
 
 #[derive(Clone, Debug)]
 pub(super) struct Candidate {
@@ -68,7 +67,7 @@ impl Planner {
                 next.is_some_and(|of| of.entries.start == self.locators[run.end - 1].entries.end);
             is_closed_before && is_closed_after
                 || self.sum(run.clone(), |of| of.size_bytes) >= self.segment_bytes / SAVED_SIZE_SHARE
-                || self.sum(run.clone(), |of| of.log_bytes) >= self.segment_bytes / SAVED_LOG_SHARE
+                || self.sum(run.clone(), |of| of.log_bytes) >= self.segment_bytes
         };
         let run = self.runs(false).into_iter().find(is_due)?;
         Some(run.start..run.end.min(run.start + MAX_INPUTS))

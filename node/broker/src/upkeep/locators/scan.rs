@@ -20,8 +20,15 @@ use crate::{
 
 /// A topic is *dense* once a scan has found this many of its records, if they are at least 1/`DENSE_SHARE` of the scanned
 /// bytes. Its readers load whole entries, which wastes little, so its records share rows.
-fn dense_records() -> usize {
-    if mutant::has_tiny_steps() { 4 } else { 1_024 }
+/// Fewer records are enough if they are large, because their checksums would take long.
+fn dense_records(encoded_bytes: u64) -> usize {
+    if mutant::has_tiny_steps() {
+        4
+    } else if encoded_bytes < 512 << 10 {
+        1_024
+    } else {
+        32
+    }
 }
 const DENSE_SHARE: u64 = 64;
 const READ_BYTES: usize = 1 << 20;
@@ -279,7 +286,7 @@ impl Scan<'_> {
         let (batch, draft) = (&placed.batch, &mut self.drafts[draft]);
         draft.encoded_bytes += record.bytes.len() as u64;
         if !draft.is_dense
-            && draft.rows.len() >= dense_records()
+            && draft.rows.len() >= dense_records(draft.encoded_bytes)
             && draft.encoded_bytes * DENSE_SHARE >= self.log_bytes
         {
             draft.make_dense();
