@@ -24,6 +24,7 @@ pub(crate) fn partition_point(
 
 /// Replaces `(old, name)` with `(new, name)` in `set`. `None` means that there is nothing to remove, or nothing to
 /// insert.
+#[inline]
 pub(crate) fn reindex<T: Ord, N: Ord + Clone>(
     set: &mut BTreeSet<(T, N)>,
     name: &N,
@@ -31,11 +32,17 @@ pub(crate) fn reindex<T: Ord, N: Ord + Clone>(
     new: Option<T>,
 ) {
     if old != new {
-        if let Some(old) = old {
-            set.remove(&(old, name.clone()));
-        }
-        set.extend(new.map(|new| (new, name.clone())));
+        replace_key(set, name, old, new);
     }
+}
+
+/// Not inlined, so that the comparison in [`reindex`] can be. Most changes of a topic leave most of its keys as they are.
+#[inline(never)]
+fn replace_key<T: Ord, N: Ord + Clone>(set: &mut BTreeSet<(T, N)>, name: &N, old: Option<T>, new: Option<T>) {
+    if let Some(old) = old {
+        set.remove(&(old, name.clone()));
+    }
+    set.extend(new.map(|new| (new, name.clone())));
 }
 
 /// Increments the count of `name` if `adds` is true, and otherwise decrements it. A count that reaches 0 is removed.

@@ -128,18 +128,21 @@ impl Topic {
     }
 
     /// Returns the span or row with the lowest offset. A row is returned as a span of one record.
+    #[inline]
     pub(super) fn oldest(&self) -> Option<Span> {
-        let row = self.table().and_then(RowTable::first).map(|row| Span {
+        let span = self.spans.front();
+        let row = self.table().and_then(RowTable::first);
+        let Some(row) = row.filter(|row| span.is_none_or(|span| row.offset <= span.first)) else {
+            return span.copied();
+        };
+        Some(Span {
             first: row.offset,
             count: 1,
             bytes: row.bytes,
             clock_ms: row.clock_ms,
             segment: row.log_index,
             is_merged: false,
-        });
-        row.into_iter()
-            .chain(self.spans.front().copied())
-            .min_by_key(|span| span.first)
+        })
     }
 
     /// Returns how far the topic exceeds `max_records` and `max_bytes`, as `(records, bytes)`. Returns `None` if

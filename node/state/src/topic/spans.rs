@@ -112,6 +112,7 @@ impl Topic {
     }
 
     /// Lets `span` take the records of `next` if the topic's limits allow it, and returns whether they do.
+    #[inline]
     fn try_join(&self, span: &mut Span, next: Span, has_retention: bool) -> bool {
         let is_other_segment = span.segment != next.segment;
         let is_retained = has_retention && !self.has_settings;
@@ -138,8 +139,11 @@ impl Topic {
         if let Some(mut span) = self.spans.back().copied()
             && self.try_join(&mut span, next, arrival.has_retention)
         {
-            self.pop_span();
-            self.push_span(span);
+            let last = self.spans.len() - 1;
+            self.spans[last] = span;
+            self.span_records += 1;
+            self.span_bytes += u64::from(bytes);
+            self.note_changed_spans(span.first);
         } else {
             self.push_span(next);
         }

@@ -53,13 +53,16 @@ impl Topics {
         created_index: u64,
         change: impl FnOnce(&mut Topic) -> T,
     ) -> T {
-        let topic = self.by_name.entry(name.clone()).or_insert_with(|| {
+        // Search first, because `entry` would clone the shared name for every record.
+        let topic = if let Some(topic) = self.by_name.get_mut(name) {
+            topic
+        } else {
             self.omitted.note_lookup(name);
             let topic = Topic::in_form(created_index, self.creates_compact);
             self.summary
                 .update(name, SummaryRow::default(), SummaryRow::from_topic(name, &topic));
-            Box::new(topic)
-        });
+            self.by_name.entry(name.clone()).or_insert(Box::new(topic))
+        };
         if !std::mem::replace(&mut topic.is_changed, true) {
             self.changed.push(name.clone());
         }
