@@ -275,6 +275,8 @@ impl StateMachine {
             tracing::warn!(target: "storage", "pausing to load the leader's snapshot, because the memory cannot hold it beside the old state");
             let mut state = self.state.write();
             *state = State::default();
+            // If loading fails, the empty state must count as incomplete until the node has stopped.
+            state.upkeep.cut_entry = Some(u64::MAX);
             std::mem::replace(&mut *state, restore()?)
         };
         self.local_members.dismiss_all();
