@@ -211,6 +211,11 @@ fn the_progress_of_an_erasure_moves_with_each_copy() {
                 sleep(Duration::from_millis(1)).await;
                 let was_left = std::mem::replace(&mut left_bytes, replica.bytes_left_to_erase());
                 let was_copied = std::mem::replace(&mut copied_bytes, replica.state().upkeep.copied_bytes);
+                // The log knows the position of an entry only to within 64 KiB.
+                assert!(
+                    left_bytes <= was_left + (64 << 10),
+                    "{left_bytes} after {was_left}"
+                );
                 assert!(left_bytes < was_left || copied_bytes == was_copied);
             }
             assert_eq!(left_bytes, 0);
