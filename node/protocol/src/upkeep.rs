@@ -10,7 +10,7 @@
 //!          max ended jobs  count: varint
 //!          gap             gap_ms: varint
 //!          expire, cut     last_index: varint
-//!          erase, seal, cancel erase
+//!          erase, seal, cancel erase, free done, forget deleted
 //!                          nothing
 //!          compact         count: varint · { topic: bytes }*
 //!          split           count: varint · { topic: bytes · created_index: varint · count: varint · { part }* }*
@@ -47,6 +47,7 @@ const TAG_MAX_ENDED_JOBS: u8 = 19;
 const TAG_GAP: u8 = 20;
 const TAG_COMPACT: u8 = 21;
 const TAG_SPLIT: u8 = 22;
+const TAG_FORGET_DELETED: u8 = 23;
 
 /// The default of `limits.max_ended_jobs`.
 pub const DEFAULT_MAX_ENDED_JOBS: u64 = 5_000_000;
@@ -137,6 +138,8 @@ pub enum Upkeep {
     Compact(Vec<Arc<str>>),
     /// Splits merged spans, so that limits can delete their records one part at a time. Needs format 8.
     Split(Vec<SpanSplit>),
+    /// Forgets the topics that are deleted by now, because a member is short of memory. Needs format 8.
+    ForgetDeleted,
 }
 
 /// How to split the oldest span of a topic. A span describes records with consecutive offsets.
@@ -244,6 +247,7 @@ impl Upkeep {
             Self::Cut { last_index } => put!(&mut out, TAG_CUT, last_index),
             Self::Compact(topics) => put!(&mut out, TAG_COMPACT, topics),
             Self::Split(splits) => put!(&mut out, TAG_SPLIT, splits),
+            Self::ForgetDeleted => out.put_u8(TAG_FORGET_DELETED),
         }
         out.freeze()
     }
@@ -267,6 +271,7 @@ impl Upkeep {
             TAG_FREE_DONE => Self::FreeDone,
             TAG_COMPACT => Self::Compact(reader.get("topics")?),
             TAG_SPLIT => Self::Split(reader.get("splits")?),
+            TAG_FORGET_DELETED => Self::ForgetDeleted,
             TAG_CUT => Self::Cut {
                 last_index: reader.varint("cut index")?,
             },
@@ -280,7 +285,7 @@ impl Upkeep {
     pub fn log_format(payload: &[u8]) -> u32 {
         match payload {
             [TAG_LATER_FORMAT, format, ..] => NEWEST_LOG_FORMAT.min((*format).into()),
-            [TAG_COMPACT | TAG_SPLIT, ..] => HISTORY_FORMAT,
+            [TAG_COMPACT | TAG_SPLIT | TAG_FORGET_DELETED, ..] => HISTORY_FORMAT,
             [TAG_MAX_ENDED_JOBS | TAG_GAP, ..] => 5,
             [TAG_POLICY | TAG_SEAL | TAG_CANCEL_ERASE, ..] => 4,
             [TAG_FORMAT_3 | TAG_ERASE, ..] => 3,

@@ -232,8 +232,9 @@ impl State {
 
     fn forget_deleted_topics(&mut self, trimmed: &mut Vec<Arc<str>>) {
         let limit = self.format.limits.topics;
+        let until_ms = self.upkeep.forget_until_ms;
         for _ in 0..self.format.expiries_per_entry() {
-            let Some(name) = self.topics.forget_oldest_deleted(self.clock_ms, limit) else {
+            let Some(name) = self.topics.forget_oldest_deleted(self.clock_ms, limit, until_ms) else {
                 return;
             };
             self.restart_groups(&name);

@@ -14,7 +14,7 @@ use wiber_protocol::{
     membership::Membership,
     put,
     revocation::REVOCATIONS_FORMAT,
-    upkeep::{ClusterLimits, Policy, read_format},
+    upkeep::{ClusterLimits, HISTORY_FORMAT, Policy, read_format},
 };
 
 const VERSION: u8 = 4;
@@ -26,7 +26,7 @@ const VERSION_WITH_STREAMS: u8 = 6;
 const VERSION_WITH_SWEEPS: u8 = 7;
 /// The version of the checkpoint's encoding from log format 4 on. It appends three fields to the previous version: the
 /// log format, the policy and the imported streams. From log format 5 on, `max_ended_jobs`, the revocations and the
-/// restores follow.
+/// restores follow, and from log format 8 on, `forget_until_ms`.
 const VERSION_WITH_FORMAT: u8 = 8;
 /// The version of the checkpoint's encoding that Wiber's first release used. It includes the last offset of every
 /// topic.
@@ -49,6 +49,8 @@ pub struct Checkpoint {
     pub policy: Policy,
     /// The cluster's limit on the number of ended jobs that it keeps. `None` before log format 5.
     pub max_ended_jobs: Option<u64>,
+    /// The topics that were deleted up to this time are forgotten early. `None` before log format 8.
+    pub forget_until_ms: Option<u64>,
     /// The index of the first log entry that is not cleaned yet. Cleaning copies the live records out of old entries.
     pub uncleaned: u64,
     pub copied_bytes: u64,
@@ -126,6 +128,9 @@ impl Checkpoint {
                 put!(out, self.restores);
             }
         }
+        if self.log_format() >= HISTORY_FORMAT {
+            put_option(out, self.forget_until_ms);
+        }
     }
 
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
@@ -186,6 +191,9 @@ impl Checkpoint {
             checkpoint.max_ended_jobs = reader.option("limit of ended jobs")?;
             checkpoint.revocations = Revocations::read(reader)?;
             checkpoint.restores = reader.get("restores")?;
+        }
+        if number >= HISTORY_FORMAT {
+            checkpoint.forget_until_ms = reader.option("time of forgotten topics")?;
         }
         checkpoint.format = limits.map(|limits| (number, limits));
         Ok((checkpoint, ends))

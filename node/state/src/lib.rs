@@ -275,6 +275,9 @@ impl State {
                 self.consumers.adopt_log_format(self.now().into_env(&self.topics));
             }
             Change::Upkeep(Upkeep::Gap(ms)) => self.apply_restore_gap(*ms, &mut applied.trimmed),
+            Change::Upkeep(Upkeep::ForgetDeleted) => {
+                self.upkeep.forget_until_ms = self.format.at_least(HISTORY_FORMAT).then_some(self.clock_ms);
+            }
             Change::Upkeep(step) => {
                 self.upkeep
                     .apply(step, log_id.index, entry_bytes, &mut self.topics, &mut self.index);

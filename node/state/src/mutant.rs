@@ -81,6 +81,8 @@ mutants! {
     FullLeaderStays,
     /// A node that is short of memory does not tell the other members.
     MemoryShortageUntold,
+    /// The leader keeps the deleted topics although a member is short of memory.
+    DeletedTopicsKept,
     /// A checkpoint omits the records that a group acknowledged out of order.
     AcksNotInCheckpoint,
     /// A checkpoint does not say which message ids have expired, so a node may store an old message twice.

@@ -36,7 +36,7 @@ impl State {
     /// forgetting a deleted topic and deleting an unused consumer.
     pub fn next_work_ms(&self) -> Option<u64> {
         self.topics
-            .due_ms(self.streams.time.downtime_ms)
+            .due_ms(self.streams.time.downtime_ms, self.upkeep.forget_until_ms)
             .into_iter()
             .chain(self.streams.reviews.values().copied())
             .chain(self.consumers.expiry_ms())

@@ -107,6 +107,7 @@ impl State {
                 copied_bytes: checkpoint.copied_bytes,
                 policy: checkpoint.policy,
                 max_ended_jobs: checkpoint.max_ended_jobs,
+                forget_until_ms: checkpoint.forget_until_ms,
                 chunks: Chunks::new(uncleaned, sum.chunks),
                 ages: sum.ages,
                 walk: None,
@@ -228,6 +229,7 @@ impl State {
             copied_bytes: self.upkeep.copied_bytes,
             policy: self.upkeep.policy,
             max_ended_jobs: self.upkeep.max_ended_jobs,
+            forget_until_ms: self.upkeep.forget_until_ms,
             producers: if mutant::is_broken(Mutant::ForgottenNotInCheckpoint) {
                 ForgottenIds::default()
             } else {

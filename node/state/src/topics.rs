@@ -86,6 +86,10 @@ impl Topics {
             .map(|(at_ms, _)| *at_ms)
     }
 
+    pub(crate) fn newest_deletion_ms(&self) -> Option<u64> {
+        self.summary.deleted.last().map(|(at_ms, _)| *at_ms)
+    }
+
     pub fn conversation_index(&self) -> &ConversationIndex {
         &self.summary.people
     }

@@ -39,6 +39,8 @@ pub struct UpkeepState {
     pub policy: Policy,
     /// The setting `limits.max_ended_jobs`, from the last [`Upkeep::MaxEndedJobs`] entry.
     pub max_ended_jobs: Option<u64>,
+    /// The topics that were deleted up to this time are forgotten early. Set by the last [`Upkeep::ForgetDeleted`].
+    pub forget_until_ms: Option<u64>,
     pub chunks: Chunks,
     pub ages: RetentionSteps,
     /// The unfinished work of the current entry, see [`crate::State::begin_entry`].
@@ -79,7 +81,7 @@ impl UpkeepState {
             Upkeep::Compact(names) => self.compact(names, topics),
             Upkeep::Split(splits) => self.split(splits, topics),
             // These steps concern other parts of the state, so `State::begin_entry` applies them.
-            Upkeep::Limits(_) | Upkeep::Format(..) | Upkeep::Gap(_) => {}
+            Upkeep::Limits(_) | Upkeep::Format(..) | Upkeep::Gap(_) | Upkeep::ForgetDeleted => {}
         }
     }
 

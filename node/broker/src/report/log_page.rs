@@ -222,6 +222,10 @@ fn describe_upkeep(upkeep: Upkeep, summary: &mut EntrySummary) -> (&'static str,
             "cut",
             Some("deletes done jobs early, because a disk is nearly full".to_owned()),
         ),
+        Upkeep::ForgetDeleted => (
+            "expire",
+            Some("forgets deleted topics early, because memory is short".to_owned()),
+        ),
         Upkeep::Seal => (
             "cut",
             Some("ends a step in which the log can be deleted".to_owned()),

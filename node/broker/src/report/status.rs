@@ -50,6 +50,7 @@ use crate::{
         disk_space::{self, DiskMeasurement},
         schedules::CheckedExpressions,
     },
+    write::memory::level::Level,
 };
 
 /// How long the status shows that a gateway refuses all users. The gateway repeats its report every two seconds.
@@ -232,9 +233,13 @@ impl StatusBoard {
 
     fn add_memory_status(&self, status: &mut NodeStatus, replica: &Replica) {
         status.short_of_memory = replica.memory.short_members(&replica.raft);
-        if let Some((memory, level)) = *replica.memory.own.lock() {
+        if let Some((memory, measured)) = *replica.memory.own.lock() {
+            let name = &self.local.member.name;
+            // The refusals outlast the shortage by a few seconds.
+            let is_refusing = status.short_of_memory.contains(name);
+            let level = if is_refusing { Level::Short } else { measured };
             status.memory = Some(memory);
-            status.warnings.extend(level.warning(&self.local.member.name));
+            status.warnings.extend(level.warning(name));
         }
     }
 

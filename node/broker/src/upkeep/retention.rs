@@ -9,7 +9,10 @@ use wiber_protocol::{
     config::Retention,
     upkeep::{HISTORY_FORMAT, Upkeep},
 };
-use wiber_state::{RetentionStep, State};
+use wiber_state::{
+    RetentionStep, State,
+    mutant::{self, Mutant},
+};
 
 use crate::{
     replica::{Replica, leader::Leader},
@@ -78,6 +81,19 @@ async fn free_done_jobs(replica: &Replica) {
     }
 }
 
+/// If a member is short of memory, forgets the deleted topics. Each takes as much memory as an existing one.
+async fn forget_deleted_topics(replica: &Replica) {
+    let is_due = !replica.memory.short_members(&replica.raft).is_empty()
+        && replica.state.read().can_forget_deleted()
+        && !mutant::is_broken(Mutant::DeletedTopicsKept);
+    if is_due
+        && replica.disk_space.budget(WritePurpose::Expiry) > 0
+        && let Err(error) = replica.raft.write(Upkeep::ForgetDeleted.into()).await
+    {
+        tracing::debug!(target: "storage", "cannot commit the entry that forgets deleted topics; the leader tries again in a second: {error}");
+    }
+}
+
 /// While this node is the leader, appends a retention entry to the log whenever records must be deleted. Runs forever.
 pub(crate) async fn run_retention(replica: Arc<Replica>) {
     let mut has_more = false;
@@ -94,6 +110,7 @@ pub(crate) async fn run_retention(replica: Arc<Replica>) {
             continue;
         }
         free_done_jobs(&replica).await;
+        forget_deleted_topics(&replica).await;
         let policy = replica.agreed_settings().policy;
         let retention = Retention {
             max_age_ms: policy.max_age_ms,

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use wiber_protocol::calls::Deletions;
+use wiber_protocol::{calls::Deletions, upkeep::HISTORY_FORMAT};
 
 use crate::{DELETED_TOPIC_TTL_MS, State, Topic};
 
@@ -18,12 +18,18 @@ pub enum Trimmed {
 }
 
 impl State {
+    /// Returns whether [`wiber_protocol::upkeep::Upkeep::ForgetDeleted`] would free memory.
+    pub fn can_forget_deleted(&self) -> bool {
+        self.format.at_least(HISTORY_FORMAT) && self.topics.newest_deletion_ms() > self.upkeep.forget_until_ms
+    }
+
     /// Returns what is remembered of the deleted topics of this name.
     pub fn deletions_of(&self, name: &str) -> Deletions {
         let topic = self.topics.get(name);
-        // Names are forgotten early only at the limit. Half of it counts too, because deleted topics may have been
-        // written again since.
-        let oldest_ms = self.topics.oldest_deletion_among(self.format.limits.topics / 2);
+        // Names are forgotten early for lack of memory, and at the limit. Half of the limit counts too, because deleted
+        // topics may have been written again since.
+        let at_limit_ms = self.topics.oldest_deletion_among(self.format.limits.topics / 2);
+        let oldest_ms = at_limit_ms.max(self.upkeep.forget_until_ms);
         Deletions {
             created: topic.map(|topic| topic.created_index),
             count: topic.map_or(0, Topic::generation),

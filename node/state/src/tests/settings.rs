@@ -129,6 +129,36 @@ fn a_deleted_name_continues_its_offsets_for_a_week_and_then_begins_at_one() {
 }
 
 #[test]
+fn for_lack_of_memory_the_topics_deleted_so_far_are_forgotten_from_format_8_on() {
+    for (format, first_offset) in [(7, 1), (8, 0)] {
+        let mut state = State::default();
+        let upkeep = |state: &mut State, step: Upkeep| {
+            let index = state.next_index();
+            let step = Upkeep::decode(step.encode()).unwrap();
+            state.apply(LogId { term: 1, index }, 50, &Change::Upkeep(step));
+        };
+        let deleted = |name| [message(name, Extras::default()), change(name, TopicOp::Delete)];
+        upkeep(&mut state, Upkeep::Format(format, ClusterLimits::default()));
+        apply_at(&mut state, 100, deleted("first"));
+        assert_eq!(state.can_forget_deleted(), format == 8);
+        upkeep(&mut state, Upkeep::ForgetDeleted);
+        assert!(!state.can_forget_deleted());
+        assert_eq!(state.next_work_ms() == Some(100), format == 8);
+        let saved = crate::Snapshot::decode(&state.snapshot().encode().unwrap()).unwrap();
+        let mut state = State::restore(state.limits, saved, []).unwrap();
+        apply_at(&mut state, 130, deleted("second"));
+        apply_at(&mut state, 150, []);
+        assert_eq!(state.topics.high_watermark("first"), first_offset);
+        assert_eq!(state.topics.high_watermark("second"), 1);
+        // A client must not conclude that no topic of this name was deleted.
+        assert_eq!(
+            state.deletions_of("first").complete_ms,
+            (format == 8).then_some(50)
+        );
+    }
+}
+
+#[test]
 fn deleted_topics_are_bounded_like_existing_ones() {
     let mut state = state_in_format_2(ClusterLimits {
         topics: 2,

@@ -6,6 +6,15 @@ use std::sync::Arc;
 use super::{DELETED_TOPIC_TTL_MS, Topics, summary::SummaryRow};
 use crate::{RowTable, Topic};
 
+/// Returns when a topic that was deleted at `deleted_ms` is forgotten.
+fn forgetting_ms(deleted_ms: u64, forget_until_ms: Option<u64>) -> u64 {
+    if Some(deleted_ms) <= forget_until_ms {
+        deleted_ms
+    } else {
+        deleted_ms.saturating_add(DELETED_TOPIC_TTL_MS)
+    }
+}
+
 impl Topics {
     /// Among the records of completed jobs, finds the one that is deleted next. Returns `(time of deletion, topic)`.
     pub fn next_done(&self) -> Option<(u64, &Arc<str>)> {
@@ -51,12 +60,12 @@ impl Topics {
 
     /// Returns when the next record expires or the next deleted topic must be forgotten, whichever is earlier. The time
     /// is by the replicated clock.
-    pub(crate) fn due_ms(&self, downtime_ms: u64) -> Option<u64> {
+    pub(crate) fn due_ms(&self, downtime_ms: u64, forget_until_ms: Option<u64>) -> Option<u64> {
         let forgotten = self
             .summary
             .deleted
             .first()
-            .map(|(ms, _)| ms.saturating_add(DELETED_TOPIC_TTL_MS));
+            .map(|(ms, _)| forgetting_ms(*ms, forget_until_ms));
         forgotten
             .into_iter()
             .chain(self.next_due(downtime_ms).map(|(ms, _)| ms))
@@ -82,12 +91,16 @@ impl Topics {
     }
 
     /// Forgets the topic that was deleted longest ago, and returns its name. The topic is forgotten only if
-    /// `DELETED_TOPIC_TTL_MS` has passed since its deletion, or if more than `limit` deleted topics are remembered.
-    /// Otherwise returns `None`.
-    pub(crate) fn forget_oldest_deleted(&mut self, clock_ms: u64, limit: u64) -> Option<Arc<str>> {
+    /// its time has come, or if more than `limit` deleted topics are remembered. Otherwise returns `None`.
+    pub(crate) fn forget_oldest_deleted(
+        &mut self,
+        clock_ms: u64,
+        limit: u64,
+        forget_until_ms: Option<u64>,
+    ) -> Option<Arc<str>> {
         let deleted = &self.summary.deleted;
         let (deleted_ms, name) = deleted.first()?;
-        if clock_ms - deleted_ms < DELETED_TOPIC_TTL_MS && deleted.len() as u64 <= limit {
+        if clock_ms < forgetting_ms(*deleted_ms, forget_until_ms) && deleted.len() as u64 <= limit {
             return None;
         }
         let (name, topic) = self.by_name.remove_entry(name)?;

@@ -1,6 +1,7 @@
 //! Tests a cluster in which one member has less memory than the others, while clients add conversations and rooms.
 
 use std::{
+    ops::Bound::Unbounded,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -25,7 +26,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 const SETTLING_TIME: Duration = Duration::from_secs(15);
 
 fn own_bytes(host: &Host) -> Option<u64> {
-    Some(BASE_BYTES + TOPIC_BYTES * host.replica()?.state().topics.len() as u64)
+    // A deleted topic takes memory, too, until it is forgotten.
+    let count = host.replica()?.state().topics.all_starting_at(Unbounded).count();
+    Some(BASE_BYTES + TOPIC_BYTES * count as u64)
 }
 
 fn leader(cluster: &Cluster) -> Option<usize> {
@@ -240,6 +243,37 @@ fn only_new_topics_and_rows_are_refused_until_enough_is_deleted() {
         }
     });
     assert_eq!(outcome.failure, None);
+}
+
+#[test]
+fn a_deletion_ends_a_shortage_only_because_the_topics_are_forgotten() {
+    for (mutant, answer) in [(None, "OK "), (Some(Mutant::DeletedTopicsKept), "ERR memory ")] {
+        let outcome = with_healthy_cluster(0, 3, async |cluster| {
+            set_active_mutant(mutant);
+            let small = prepare(cluster).await;
+            fill(cluster).await;
+            for number in 0..90 {
+                check(cluster, 0, &format!("TOPIC t{number} --delete"), &["OK "]).await;
+            }
+            check(cluster, 0, "TOPIC team --delete", &["OK "]).await;
+            sleep(Duration::from_secs(5)).await;
+            check(cluster, 0, "PUBLISH new 1\nx", &["ERR memory "]).await;
+            let status = cluster.hosts[small].status().expect("a status");
+            assert!(status.warnings.concat().contains("has reached 65%"), "{status:?}");
+            sleep(SETTLING_TIME).await;
+            check(cluster, 0, "PUBLISH new 1\nx", &[answer]).await;
+            for host in cluster.hosts.iter() {
+                let replica = host.replica().expect("a replica");
+                let state = replica.state();
+                assert_eq!(state.topics.get("team").is_some(), mutant.is_some());
+                assert!(
+                    state.rooms.is_room("team"),
+                    "a forgotten room's name stays closed"
+                );
+            }
+        });
+        assert_eq!(outcome.failure, None);
+    }
 }
 
 #[test]

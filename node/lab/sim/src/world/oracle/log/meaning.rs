@@ -117,6 +117,7 @@ impl Inner {
                 Upkeep::Seal
                 | Upkeep::CancelErase
                 | Upkeep::FreeDone
+                | Upkeep::ForgetDeleted
                 | Upkeep::MaxEndedJobs(_)
                 | Upkeep::Gap(_) => {}
                 Upkeep::Compact(_) => world.count(Count::TopicsCompacted),
