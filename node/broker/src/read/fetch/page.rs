@@ -36,6 +36,20 @@ pub(super) enum Source {
     Chunk(ChunkPlace),
 }
 
+impl Source {
+    /// Returns the log entry of the next record or one in its index segment, if the state knows that.
+    fn near_entry(&self) -> Option<u64> {
+        match self {
+            Self::Chunk(place) => Some(place.entry),
+            Self::Entries(FoundEntries::Positions(positions)) => {
+                positions.first().map(|first| first.note.log_index)
+            }
+            Self::Entries(FoundEntries::InFile(range)) => Some(range.segment),
+            Self::Entries(FoundEntries::Unlisted) => None,
+        }
+    }
+}
+
 /// A page of records that is being filled.
 pub(super) struct Page {
     topic: Arc<str>,
@@ -173,15 +187,8 @@ impl Page {
     /// Reads records from disk into the page, blocking the thread. Fails with `NotFound` if that part of the log has
     /// been deleted in the meantime.
     pub(super) fn add_from_disk(&mut self, reader: &LiveReader, source: Source) -> io::Result<()> {
-        let near = match &source {
-            Source::Chunk(place) => Some(place.entry),
-            Source::Entries(FoundEntries::Positions(positions)) => {
-                positions.first().map(|first| first.note.log_index)
-            }
-            Source::Entries(FoundEntries::InFile(range)) => Some(range.segment),
-            Source::Entries(FoundEntries::Unlisted) => None,
-        };
-        if near.is_some_and(|log_index| self.add_spots_near(reader, log_index)) {
+        if (source.near_entry()).is_some_and(|log_index| self.add_spots_near(reader, log_index)) {
+            self.add_further_spots(reader);
             return Ok(());
         }
         match source {

@@ -43,12 +43,9 @@ impl Page {
     /// Adds the next records, whose place the state does not list. Blocks the thread.
     pub(super) fn add_unlisted(&mut self, reader: &LiveReader) -> io::Result<()> {
         let locators = reader.index.locators.current();
-        let likely_entry = reader
-            .state
-            .read()
-            .estimate_address(&self.topic, self.unread.next_offset());
-        let rows = self.find_rows(reader, &locators, likely_entry.unwrap_or(u64::MAX));
+        let rows = self.find_unlisted_rows(reader, &locators);
         if self.reads_spots() && self.add_spots(reader, &rows) {
+            self.add_further_spots(reader);
             return Ok(());
         }
         let Some(row) = rows.containing(self.unread.next_offset()) else {
@@ -68,6 +65,34 @@ impl Page {
                 self.add_entries(reader, &self.unread.retain_selected_positions(positions))
             }
         }
+    }
+
+    /// Goes on with the next locators, as long as they know the records' own bytes. A search takes less time than handing
+    /// the page to another thread and back. Blocks the thread.
+    pub(super) fn add_further_spots(&mut self, reader: &LiveReader) {
+        while !self.is_full() {
+            let state = Some(reader.state.read()).filter(|state| state.is_readable());
+            let Some(source) = state.and_then(|state| self.source(&state)) else {
+                return;
+            };
+            let has_added = if let Some(log_index) = source.near_entry() {
+                self.add_spots_near(reader, log_index)
+            } else {
+                let rows = self.find_unlisted_rows(reader, &reader.index.locators.current());
+                self.add_spots(reader, &rows)
+            };
+            if !has_added {
+                return;
+            }
+        }
+    }
+
+    fn find_unlisted_rows(&self, reader: &LiveReader, locators: &LocatorSet) -> FoundRows {
+        let likely_entry = reader
+            .state
+            .read()
+            .estimate_address(&self.topic, self.unread.next_offset());
+        self.find_rows(reader, locators, likely_entry.unwrap_or(u64::MAX))
     }
 
     fn find_rows(&self, reader: &LiveReader, locators: &LocatorSet, likely_entry: u64) -> FoundRows {
