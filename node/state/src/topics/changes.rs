@@ -54,20 +54,22 @@ impl Topics {
         change: impl FnOnce(&mut Topic) -> T,
     ) -> T {
         // Search first, because `entry` would clone the shared name for every record.
-        let topic = if let Some(topic) = self.by_name.get_mut(name) {
-            topic
+        let (topic, old) = if let Some(topic) = self.by_name.get_mut(name) {
+            let old = SummaryRow::from_topic(name, topic);
+            (topic, old)
         } else {
             self.omitted.note_lookup(name);
             let topic = Topic::in_form(created_index, self.creates_compact);
-            self.summary
-                .update(name, SummaryRow::default(), SummaryRow::from_topic(name, &topic));
-            self.by_name.entry(name.clone()).or_insert(Box::new(topic))
+            (
+                self.by_name.entry(name.clone()).or_insert(Box::new(topic)),
+                SummaryRow::default(),
+            )
         };
         if !std::mem::replace(&mut topic.is_changed, true) {
             self.changed.push(name.clone());
         }
         let (start, deleted) = (topic.log_start_offset, topic.deleted_count());
-        let (result, dropped) = self.summary.edit(name, topic, |topic| {
+        let (result, dropped) = self.summary.edit_from(&old, name, topic, |topic| {
             let oldest = topic.oldest_of_spans();
             let result = change(topic);
             let (dropped, displaced) = (topic.take_dropped(), topic.take_displaced());

@@ -189,14 +189,24 @@ impl Summary {
         topic: &mut Topic,
         change: impl FnOnce(&mut Topic) -> T,
     ) -> T {
-        let old = SummaryRow::from_topic(name, topic);
+        self.edit_from(&SummaryRow::from_topic(name, topic), name, topic, change)
+    }
+
+    /// Like [`Self::edit`]. `old` is what this summary has of the topic, which is nothing for a new one.
+    pub(super) fn edit_from<T>(
+        &mut self,
+        old: &SummaryRow,
+        name: &Arc<str>,
+        topic: &mut Topic,
+        change: impl FnOnce(&mut Topic) -> T,
+    ) -> T {
         let (records, deleted) = (topic.records(), topic.deleted_count());
         let result = change(topic);
         let removed = topic.deleted_count().saturating_sub(deleted).min(records);
         if removed > 0 {
             self.deleted_weight += removed * (old.totals.weight / records);
         }
-        self.update(name, old, SummaryRow::from_topic(name, topic));
+        self.update(name, *old, SummaryRow::from_topic(name, topic));
         result
     }
 }
