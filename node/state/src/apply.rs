@@ -28,6 +28,7 @@ use wiber_protocol::{
     record::{Batch, Origin, Record},
     revocation::Sender,
     rpc::PublishOutcome,
+    upkeep::HISTORY_FORMAT,
     work_op::{WorkAction, WorkOp, WorkOutcome},
 };
 
@@ -234,9 +235,13 @@ impl State {
         let limit = self.format.limits.topics;
         let until_ms = self.upkeep.forget_until_ms;
         for _ in 0..self.format.expiries_per_entry() {
-            let Some(name) = self.topics.forget_oldest_deleted(self.clock_ms, limit, until_ms) else {
+            let Some((name, is_early)) = self.topics.forget_oldest_deleted(self.clock_ms, limit, until_ms)
+            else {
                 return;
             };
+            if is_early && self.format.at_least(HISTORY_FORMAT) {
+                self.upkeep.forgot_early_index = Some(self.now().log_index);
+            }
             self.restart_groups(&name);
             trimmed.push(name);
         }

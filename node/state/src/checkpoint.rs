@@ -26,7 +26,7 @@ const VERSION_WITH_STREAMS: u8 = 6;
 const VERSION_WITH_SWEEPS: u8 = 7;
 /// The version of the checkpoint's encoding from log format 4 on. It appends three fields to the previous version: the
 /// log format, the policy and the imported streams. From log format 5 on, `max_ended_jobs`, the revocations and the
-/// restores follow, and from log format 8 on, `forget_until_ms`.
+/// restores follow, and from log format 8 on, two fields about forgotten topics.
 const VERSION_WITH_FORMAT: u8 = 8;
 /// The version of the checkpoint's encoding that Wiber's first release used. It includes the last offset of every
 /// topic.
@@ -51,6 +51,7 @@ pub struct Checkpoint {
     pub max_ended_jobs: Option<u64>,
     /// The topics that were deleted up to this time are forgotten early. `None` before log format 8.
     pub forget_until_ms: Option<u64>,
+    pub forgot_early_index: Option<u64>,
     /// The index of the first log entry that is not cleaned yet. Cleaning copies the live records out of old entries.
     pub uncleaned: u64,
     pub copied_bytes: u64,
@@ -130,6 +131,7 @@ impl Checkpoint {
         }
         if self.log_format() >= HISTORY_FORMAT {
             put_option(out, self.forget_until_ms);
+            put_option(out, self.forgot_early_index);
         }
     }
 
@@ -194,6 +196,7 @@ impl Checkpoint {
         }
         if number >= HISTORY_FORMAT {
             checkpoint.forget_until_ms = reader.option("time of forgotten topics")?;
+            checkpoint.forgot_early_index = reader.option("entry of forgotten topics")?;
         }
         checkpoint.format = limits.map(|limits| (number, limits));
         Ok((checkpoint, ends))

@@ -275,8 +275,8 @@ impl State {
                 self.consumers.adopt_log_format(self.now().into_env(&self.topics));
             }
             Change::Upkeep(Upkeep::Gap(ms)) => self.apply_restore_gap(*ms, &mut applied.trimmed),
-            Change::Upkeep(Upkeep::ForgetDeleted) => {
-                self.upkeep.forget_until_ms = self.format.at_least(HISTORY_FORMAT).then_some(self.clock_ms);
+            Change::Upkeep(Upkeep::ForgetDeleted) if self.format.at_least(HISTORY_FORMAT) => {
+                self.upkeep.forget_until_ms = Some(self.clock_ms);
             }
             Change::Upkeep(step) => {
                 self.upkeep

@@ -83,6 +83,8 @@ mutants! {
     MemoryShortageUntold,
     /// The leader keeps the deleted topics although a member is short of memory.
     DeletedTopicsKept,
+    /// A checkpoint omits that deleted topics were forgotten early.
+    ForgettingNotInCheckpoint,
     /// A checkpoint omits the records that a group acknowledged out of order.
     AcksNotInCheckpoint,
     /// A checkpoint does not say which message ids have expired, so a node may store an old message twice.

@@ -108,6 +108,7 @@ impl State {
                 policy: checkpoint.policy,
                 max_ended_jobs: checkpoint.max_ended_jobs,
                 forget_until_ms: checkpoint.forget_until_ms,
+                forgot_early_index: checkpoint.forgot_early_index,
                 chunks: Chunks::new(uncleaned, sum.chunks),
                 ages: sum.ages,
                 walk: None,
@@ -230,6 +231,8 @@ impl State {
             policy: self.upkeep.policy,
             max_ended_jobs: self.upkeep.max_ended_jobs,
             forget_until_ms: self.upkeep.forget_until_ms,
+            forgot_early_index: (self.upkeep.forgot_early_index)
+                .filter(|_| !mutant::is_broken(Mutant::ForgettingNotInCheckpoint)),
             producers: if mutant::is_broken(Mutant::ForgottenNotInCheckpoint) {
                 ForgottenIds::default()
             } else {

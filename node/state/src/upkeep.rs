@@ -41,6 +41,8 @@ pub struct UpkeepState {
     pub max_ended_jobs: Option<u64>,
     /// The topics that were deleted up to this time are forgotten early. Set by the last [`Upkeep::ForgetDeleted`].
     pub forget_until_ms: Option<u64>,
+    /// The last log entry that forgot a deleted topic early, from log format 8 on.
+    pub forgot_early_index: Option<u64>,
     pub chunks: Chunks,
     pub ages: RetentionSteps,
     /// The unfinished work of the current entry, see [`crate::State::begin_entry`].

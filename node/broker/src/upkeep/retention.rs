@@ -81,7 +81,7 @@ async fn free_done_jobs(replica: &Replica) {
     }
 }
 
-/// If a member is short of memory, forgets the deleted topics. Each takes as much memory as an existing one.
+/// If a member is short of memory, forgets the deleted topics. Each takes about as much as an existing conversation.
 async fn forget_deleted_topics(replica: &Replica) {
     let is_due = !replica.memory.short_members(&replica.raft).is_empty()
         && replica.state.read().can_forget_deleted()

@@ -44,12 +44,19 @@ impl State {
         self.topics.trims.trimmed_since(from, self.next_index())
     }
 
+    /// Returns whether a deleted topic was forgotten before its time, by the log entry `from` or a later one.
+    pub fn forgot_early_since(&self, from: u64) -> bool {
+        self.upkeep.forgot_early_index >= Some(from)
+    }
+
     /// Returns whether the start of `topic` might have lost a record that was first written at the log index `from` or
     /// later. Deletions by the cluster's retention do not count.
     pub fn trimmed(&self, topic: &Topic, mut from: u64) -> Trimmed {
         // If the topic was deleted or recreated after `from`, nothing is known about the old topic's records. Assume
         // that some were lost.
-        if topic.generation() > u64::from(!topic.exists()) && topic.created_index > from {
+        let may_be_recreated =
+            topic.generation() > u64::from(!topic.exists()) || self.forgot_early_since(from);
+        if may_be_recreated && topic.created_index > from {
             return Trimmed::Possibly;
         }
         if let Some(expired) = self

@@ -90,19 +90,20 @@ impl Topics {
         Some((name, row))
     }
 
-    /// Forgets the topic that was deleted longest ago, and returns its name. The topic is forgotten only if
-    /// its time has come, or if more than `limit` deleted topics are remembered. Otherwise returns `None`.
+    /// Forgets the topic that was deleted longest ago, if its time has come or if more than `limit` deleted topics are
+    /// remembered. Returns its name, and whether [`DELETED_TOPIC_TTL_MS`] is not over yet.
     pub(crate) fn forget_oldest_deleted(
         &mut self,
         clock_ms: u64,
         limit: u64,
         forget_until_ms: Option<u64>,
-    ) -> Option<Arc<str>> {
+    ) -> Option<(Arc<str>, bool)> {
         let deleted = &self.summary.deleted;
         let (deleted_ms, name) = deleted.first()?;
         if clock_ms < forgetting_ms(*deleted_ms, forget_until_ms) && deleted.len() as u64 <= limit {
             return None;
         }
+        let is_early = clock_ms - deleted_ms < DELETED_TOPIC_TTL_MS;
         let (name, topic) = self.by_name.remove_entry(name)?;
         self.summary.update(
             &name,
@@ -110,6 +111,6 @@ impl Topics {
             SummaryRow::default(),
         );
         self.changed.push(name.clone());
-        Some(name)
+        Some((name, is_early))
     }
 }

@@ -94,6 +94,10 @@ impl Replica {
             }
             let trimmed = state.trimmed_since(from);
             let is_listed = trimmed.is_some();
+            // The search below cannot find a forgotten topic.
+            if !is_listed && state.forgot_early_since(from) {
+                return true;
+            }
             for name in trimmed.into_iter().flatten().filter(|name| pattern.matches(name)) {
                 suspects.add(&state, name, place);
             }

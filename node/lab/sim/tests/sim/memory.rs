@@ -276,6 +276,60 @@ fn a_deletion_ends_a_shortage_only_because_the_topics_are_forgotten() {
     }
 }
 
+/// Ends a shortage by deleting topics. One of them has a message for the pattern `news.*`.
+async fn forget_news(cluster: &Cluster) {
+    check(cluster, 0, "PUBLISH news.unread 1\nx", &["OK "]).await;
+    fill(cluster).await;
+    check(cluster, 0, "TOPIC news.unread --delete", &["OK "]).await;
+    for number in 0..90 {
+        check(cluster, 0, &format!("TOPIC t{number} --delete"), &["OK "]).await;
+    }
+    sleep(SETTLING_TIME).await;
+}
+
+async fn is_told_of_loss(cluster: &Cluster, node: usize) -> bool {
+    let lines = try_ask(cluster, node, "SUBSCRIBE news.* --after 1 --kept --deletions", 2).await;
+    lines.is_some_and(|lines| lines[1].starts_with("DELETED "))
+}
+
+#[test]
+fn a_reader_of_a_pattern_is_told_of_a_forgotten_topic_whose_name_is_used_again() {
+    let outcome = with_healthy_cluster(0, 3, async |cluster| {
+        let small = prepare(cluster).await;
+        forget_news(cluster).await;
+        check(cluster, small, "PUBLISH news.unread 1\nx", &["OK "]).await;
+        assert!(is_told_of_loss(cluster, small).await);
+    });
+    assert_eq!(outcome.failure, None);
+}
+
+#[test]
+fn a_reader_of_a_pattern_is_told_of_a_forgotten_topic_after_a_restart() {
+    for mutant in [None, Some(Mutant::ForgettingNotInCheckpoint)] {
+        let outcome = with_healthy_cluster(0, 3, async |cluster| {
+            set_active_mutant(mutant);
+            let small = prepare(cluster).await;
+            forget_news(cluster).await;
+            // After the cleaning, a start does not apply the deletions again.
+            let replica = cluster.hosts[leader(cluster).expect("a leader")].replica();
+            replica
+                .expect("a replica")
+                .erase()
+                .await
+                .expect("the erasure begins");
+            sleep(4 * SETTLING_TIME).await;
+            cluster.hosts[small].end_process(ProcessEnd::Orderly);
+            sleep(SETTLING_TIME).await;
+            assert_eq!(is_told_of_loss(cluster, small).await, mutant.is_none());
+        });
+        assert!(
+            outcome.failure.is_none() || mutant.is_some(),
+            "{:?}",
+            outcome.failure
+        );
+    }
+}
+
 #[test]
 fn a_job_runs_and_ends_with_a_message_to_a_new_topic() {
     let outcome = with_healthy_cluster(0, 3, async |cluster| {
