@@ -134,11 +134,17 @@ fn remarks(row: &NodeRow<'_>, status: &NodeStatus, verdict: &Verdict) -> Cell {
         .map(|ms| format!("no majority for {}", units::span_from_millis(ms).trim_end()));
     let leads = row.standing.takes_part() && verdict.leader.as_ref() == Some(&status.id);
     let judged = leads.then(|| super::verdict::remarks(verdict));
+    // The leader refuses for a few seconds even if the short node has restarted, and so has no warning of its own.
+    let shortage = (leads && !status.short_of_memory.is_empty()).then(|| {
+        let names = status.short_of_memory.join(" and ");
+        format!("refuses new topics, because memory is short on {names}")
+    });
     let look =
         if cut_off.is_some() || row.why_no_part.is_some() || (leads && verdict.outlook != Outlook::Stores) {
             ERROR_STYLE
         } else if leads
             && status.warnings.is_empty()
+            && shortage.is_none()
             && verdict.voters.iter().all(|voter| voter.trouble.is_none())
         {
             GOOD_STYLE
@@ -162,6 +168,7 @@ fn remarks(row: &NodeRow<'_>, status: &NodeStatus, verdict: &Verdict) -> Cell {
         .chain(row.why_no_part.clone())
         .chain(cut_off)
         .chain(judged.into_iter().flatten())
+        .chain(shortage)
         .chain(warnings)
         .collect();
     Cell::from_untrusted_text(&all.join("; ")).with_style(look)
@@ -240,6 +247,33 @@ mod tests {
         };
         let text = table(&rows, &verdict, Style::default());
         assert_eq!(text, include_str!("cluster.txt"), "\n{text}");
+    }
+
+    #[test]
+    fn the_leader_s_line_names_a_member_that_is_short_of_memory() {
+        let spec = NodeSpec {
+            id: "n1".to_owned(),
+            host: "127.0.0.1".to_owned(),
+            port: 9101,
+        };
+        let status = NodeStatus {
+            id: spec.id.clone(),
+            short_of_memory: vec!["n3".to_owned()],
+            ..NodeStatus::default()
+        };
+        let row = NodeRow {
+            id: &spec.id,
+            address: &spec,
+            standing: Standing::Voter,
+            why_no_part: None,
+            answer: Answer::Status(&status),
+        };
+        let verdict = Verdict {
+            leader: Some(spec.id.clone()),
+            ..Verdict::default()
+        };
+        let text = table(&[row], &verdict, Style::default());
+        assert!(text.contains("memory is short on n3"), "{text}");
     }
 
     #[test]
