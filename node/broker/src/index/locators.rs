@@ -41,6 +41,8 @@ const MAX_VISITED_TOPICS: usize = 16_384;
 /// New entries are scanned at the latest when they have this size. The log keeps several times as much in memory, so
 /// the scan need not read them from the disk.
 const GROWTH_BYTES: u64 = 8 << 20;
+/// Each topic of an entry needs a row of its own, and counts as this many bytes. That keeps the scans of a chat small.
+const TOPIC_GROWTH_BYTES: u64 = 512;
 
 #[derive(Default)]
 pub(crate) struct Locators {
@@ -53,9 +55,10 @@ pub(crate) struct Locators {
 }
 
 impl Locators {
-    pub(crate) fn count_applied(&self, entry_bytes: u64) {
-        let before = self.applied_bytes.fetch_add(entry_bytes, Relaxed);
-        if before % GROWTH_BYTES + entry_bytes >= GROWTH_BYTES {
+    pub(crate) fn count_applied(&self, entry_bytes: usize, topic_count: usize) {
+        let bytes = entry_bytes as u64 + topic_count as u64 * TOPIC_GROWTH_BYTES;
+        let before = self.applied_bytes.fetch_add(bytes, Relaxed);
+        if before % GROWTH_BYTES + bytes >= GROWTH_BYTES {
             self.grown.notify_one();
         }
     }

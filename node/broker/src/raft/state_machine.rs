@@ -186,6 +186,7 @@ impl StateMachine {
                     event.detail = Some(MARKERS_TOPIC.to_owned());
                 }
             });
+        let mut topic_count = 0;
         if let Change::Records(batch) = &change {
             self.deliveries
                 .dispatch_applied(batch.clock_ms, std::mem::take(&mut applied.deliveries));
@@ -195,6 +196,7 @@ impl StateMachine {
 
             // Subscribers are woken in the order of the topics' names, so that a simulation can be repeated exactly.
             let touched = amounts_by_topic(batch, &applied);
+            topic_count = touched.len();
             self.rates
                 .add(touched.iter().map(|(topic, amount)| (*topic, *amount)));
             self.watermarks.notify_topics(
@@ -232,7 +234,9 @@ impl StateMachine {
             .wake_for_changes(&self.state.read().jobs.news);
         self.watermarks.notify_background_work(&self.state.read());
         self.watermarks.advance(at.index);
-        self.index.locators.count_applied(entry.bytes().len() as u64);
+        self.index
+            .locators
+            .count_applied(entry.bytes().len(), topic_count);
         Ok(applied)
     }
 
