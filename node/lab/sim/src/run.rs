@@ -223,6 +223,8 @@ pub fn history(plan: Plan) -> Outcome {
         {
             return world.fail("the cluster did not form in time".to_owned());
         }
+        // A power loss can tear a node's last entry while another node is being rebuilt.
+        tokio::spawn(crate::directed::give_up_torn_entries(cluster.clone()));
         history::run(&cluster).await;
     })
 }
