@@ -14,6 +14,8 @@ const MAX_SEGMENTS: u64 = 256;
 /// Locators leave the memory when they have 1/`SAVED_SIZE_SHARE` of a full index segment's size, or cover as much log as
 /// one. A start must scan the entries of the others again, but each file's syncs compete with those of the log.
 const SAVED_SIZE_SHARE: u64 = 128;
+/// This size is always enough. One scan of short messages reaches it, so a start need not repeat that scan.
+const SAVED_BYTES: u64 = 256 << 10;
 
 #[derive(Clone, Debug)]
 pub(super) struct Candidate {
@@ -66,7 +68,8 @@ impl Planner {
             let is_closed_after =
                 next.is_some_and(|of| of.entries.start == self.locators[run.end - 1].entries.end);
             is_closed_before && is_closed_after
-                || self.sum(run.clone(), |of| of.size_bytes) >= self.segment_bytes / SAVED_SIZE_SHARE
+                || self.sum(run.clone(), |of| of.size_bytes)
+                    >= SAVED_BYTES.min(self.segment_bytes / SAVED_SIZE_SHARE)
                 || self.sum(run.clone(), |of| of.log_bytes) >= self.segment_bytes
         };
         let run = self.runs(false).into_iter().find(is_due)?;
