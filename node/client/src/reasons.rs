@@ -122,6 +122,12 @@ impl NodeErrors {
 impl Reasons {
     /// Stores the error of an attempt that had no effect.
     pub(crate) fn record_no_effect(&mut self, node: usize, reason: Reason) {
+        // The deadline can end an attempt before its connection is refused again. The earlier refusal says more.
+        let was_unreached =
+            (self.nodes.get(&node)).is_some_and(|noted| matches!(noted.last, Reason::Unreached(_)));
+        if was_unreached && reason == Reason::no_answer_in_time() {
+            return;
+        }
         let open = self.nodes.remove(&node).and_then(|noted| noted.open);
         self.nodes.insert(node, NodeErrors { open, last: reason });
     }
@@ -257,6 +263,18 @@ mod tests {
         reasons.record_unknown_outcome(1, lost_connection());
         reasons.record_no_effect(1, unreachable_at(9102));
         assert_eq!(reasons.denial(3), None, "the command may have taken effect");
+    }
+
+    #[test]
+    fn an_attempt_that_the_deadline_ends_does_not_hide_a_refused_connection() {
+        let mut reasons = Reasons::default();
+        reasons.record_no_effect(0, error_answer("ERR not_leader"));
+        reasons.record_no_effect(1, unreachable_at(9102));
+        reasons.record_no_effect(1, Reason::no_answer_in_time());
+        assert_eq!(
+            reasons.to_error_text(|node| format!("n{}", node + 1)),
+            "n1: no leader is known; n2: cannot be reached"
+        );
     }
 
     #[test]
