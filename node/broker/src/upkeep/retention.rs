@@ -5,6 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use tokio::time::Instant;
 use wiber_protocol::{
     config::Retention,
     upkeep::{HISTORY_FORMAT, Upkeep},
@@ -65,6 +66,16 @@ fn next_index_to_delete(state: &State, due: u64, can_split: bool) -> Option<u64>
     Some(step.last_index)
 }
 
+/// If spans must be split, waits a moment for the locators, which usually just lag. Returns whether they have come.
+async fn await_locators_for_splits(replica: &Replica) -> bool {
+    let (has_merged_spans, sealed_end) = {
+        let state = replica.state.read();
+        (state.topics.has_merged_retained_spans(), state.index.sealed_end())
+    };
+    let deadline = Instant::now() + PERIOD;
+    has_merged_spans && replica.await_locators(0..sealed_end, deadline).await
+}
+
 /// If the disk is full, deletes done jobs before their retention time is over.
 async fn free_done_jobs(replica: &Replica) {
     let space = &replica.disk_space;
@@ -121,6 +132,10 @@ pub(crate) async fn run_retention(replica: Arc<Replica>) {
         }
         let clock_ms = replica.leader_clock.now_ms(term);
         let can_split = replica.are_segments_located();
+        if !can_split && await_locators_for_splits(&replica).await {
+            has_more = true;
+            continue;
+        }
         let cut = {
             let state = replica.state.read();
             let steps = state.upkeep.ages.kept.iter();
