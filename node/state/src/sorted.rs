@@ -36,7 +36,7 @@ pub(crate) fn reindex<T: Ord, N: Ord + Clone>(
     }
 }
 
-/// Not inlined, so that the comparison in [`reindex`] can be. Most changes of a topic leave most of its keys as they are.
+/// The slow path of [`reindex`]. It is a function of its own, so that the compiler inlines only the comparison.
 #[inline(never)]
 fn replace_key<T: Ord, N: Ord + Clone>(set: &mut BTreeSet<(T, N)>, name: &N, old: Option<T>, new: Option<T>) {
     if let Some(old) = old {

@@ -88,7 +88,7 @@ pub struct Deletions {
     pub count: u64,
     /// How long the cluster normally remembers the name of a deleted topic.
     pub remembered_ms: u64,
-    /// Set if names may have been forgotten early, for their number or for memory. All deletions of the last
+    /// Set if the cluster may have forgotten deleted topics before their time. All deletions of the last
     /// `complete_ms` milliseconds are remembered.
     pub complete_ms: Option<u64>,
 }

@@ -37,7 +37,7 @@ pub(super) enum Source {
 }
 
 impl Source {
-    /// Returns the log entry of the next record or one in its index segment, if the state knows that.
+    /// Returns a log entry in the same index segment as the next record, or `None` if the state does not list one.
     fn near_entry(&self) -> Option<u64> {
         match self {
             Self::Chunk(place) => Some(place.entry),
