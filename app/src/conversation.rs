@@ -30,7 +30,7 @@ use wiber_api::{
     view::NodeView,
     words::percent_encode,
 };
-use wiber_protocol::conversation::{side_of, sorted_topic};
+use wiber_protocol::chat::conversation::{side_of, sorted_topic};
 
 use crate::{
     api::{self, ApiError, Publish},

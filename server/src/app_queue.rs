@@ -5,7 +5,10 @@ use std::time::Duration;
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 use wiber_client::{Client, calls::CallError};
-use wiber_protocol::{calls::Declined, denial, rooms::check_room};
+use wiber_protocol::{
+    chat::{calls::Declined, rooms::check_room},
+    denial,
+};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AppQueueOptions {

@@ -23,11 +23,13 @@ use tokio::{
 use wiber_client::{Client, Relay, RelayEvent, calls::CallError, witness::Witness};
 use wiber_feeds::{NewsEvent, follow_news};
 use wiber_protocol::{
-    calls::{Call, Changes, Reply},
+    chat::{
+        calls::{Call, Changes, Reply},
+        people::Removal,
+        rooms::ParticipantPage,
+    },
     denial,
     gateway::UserOutage,
-    people::Removal,
-    rooms::ParticipantPage,
 };
 
 use self::presence::{NoticeKind, Presence};
@@ -210,7 +212,7 @@ impl People {
         self.shared.news_index.subscribe()
     }
 
-    /// Sets [`wiber_protocol::rooms::Participant::present`] in a page of a room.
+    /// Sets [`wiber_protocol::chat::rooms::Participant::present`] in a page of a room.
     pub(crate) fn add_presence(&self, room: &str, page: &mut ParticipantPage) {
         let presence = self.shared.presence.lock();
         for participant in &mut page.participants {

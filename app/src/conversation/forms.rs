@@ -2,7 +2,7 @@
 
 use leptos::{html, prelude::*, server_fn::ServerFn};
 
-use wiber_protocol::conversation::{people_of, side_of};
+use wiber_protocol::chat::conversation::{people_of, side_of};
 
 use super::{Context, field_id};
 use crate::{api::Publish, prefix::prefixed, ui::early_input::EARLY};

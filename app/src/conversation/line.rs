@@ -6,7 +6,7 @@ use wiber_api::{
     service::MessageView,
     words::{NBSP, count_with_noun, group_digits, millis},
 };
-use wiber_protocol::conversation::split_sender;
+use wiber_protocol::chat::conversation::split_sender;
 
 use super::{
     Context,

@@ -2,7 +2,7 @@
 
 use leptos::prelude::*;
 use wiber_api::service::MessageView;
-use wiber_protocol::conversation::split_sender;
+use wiber_protocol::chat::conversation::split_sender;
 
 use super::{Context, delivery::OWN_ID_PREFIX};
 use crate::{reactive::memo, timeline::numbering::Numbering};

@@ -11,7 +11,7 @@ use std::{
 };
 
 use wiber_api::{service::MessageView, words::group_digits};
-use wiber_protocol::{conversation::split_sender, record::MAX_BODY_BYTES};
+use wiber_protocol::{chat::conversation::split_sender, record::MAX_BODY_BYTES};
 
 use super::delivery::{
     Delivery, OutgoingMessage, OwnDelivery, StoredMessage, UnconfirmedMessage, parse_receipt,

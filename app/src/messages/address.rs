@@ -4,7 +4,10 @@
 
 use leptos::prelude::*;
 use wiber_api::words::percent_encode;
-use wiber_protocol::{conversation::topic_of, line::LineError, rooms::check_room};
+use wiber_protocol::{
+    chat::{conversation::topic_of, rooms::check_room},
+    line::LineError,
+};
 
 use crate::prefix::prefixed;
 

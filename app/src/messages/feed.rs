@@ -2,7 +2,7 @@
 //! later changes.
 
 use leptos::prelude::*;
-use wiber_protocol::conversation::ConversationPage;
+use wiber_protocol::chat::conversation::ConversationPage;
 
 use crate::rest;
 

@@ -2,7 +2,7 @@
 
 use leptos::prelude::*;
 use wiber_api::words::{group_digits, percent_encode};
-use wiber_protocol::conversation::{Conversation, check_person};
+use wiber_protocol::chat::conversation::{Conversation, check_person};
 
 use super::{
     address::PersonParams,

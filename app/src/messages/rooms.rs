@@ -2,7 +2,7 @@
 
 use leptos::prelude::*;
 use wiber_api::words::{count_with_noun, group_digits, percent_encode};
-use wiber_protocol::rooms::{Participant, ParticipantPage, RightSet, RoomPage};
+use wiber_protocol::chat::rooms::{Participant, ParticipantPage, RightSet, RoomPage};
 
 use super::address::PersonParams;
 use crate::{

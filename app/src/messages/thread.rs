@@ -4,7 +4,7 @@
 use leptos::{prelude::*, task::spawn_local};
 use wiber_api::{role::UserRole, words::percent_encode};
 use wiber_protocol::{
-    conversation::{people_of, side_of, sorted_topic},
+    chat::conversation::{people_of, side_of, sorted_topic},
     line::LineError,
 };
 

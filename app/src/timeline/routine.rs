@@ -5,7 +5,7 @@
 
 use wiber_api::{sort::sort_by_key, words::group_digits};
 use wiber_protocol::{
-    conversation::MARKERS_TOPIC,
+    chat::conversation::MARKERS_TOPIC,
     event::{EventKind, Leg, RpcKind, TraceEvent},
 };
 

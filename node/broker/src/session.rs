@@ -7,10 +7,9 @@
 
 mod access;
 mod audit;
-mod calls;
+mod chat;
 mod consumers;
 mod controls;
-mod conversations;
 mod crashes;
 mod following;
 mod group;
@@ -38,10 +37,9 @@ use parking_lot::Mutex;
 use wiber_protocol::{job::WorkerInfo, revocation::Sender, upkeep::ClusterLimits};
 
 pub use self::{
-    calls::{CallError, Calls, Served},
+    chat::{CallError, Calls, ConversationWatch, NotStored, Served},
     consumers::SubjectLimit,
     controls::{CleanError, Controls},
-    conversations::{ConversationWatch, NotStored},
     following::AuthorizedSubscription,
     group::{BegunPull, FeedError, MemberFeed, MemberNews, Membership, OnSend},
     job_requests::JobWaits,

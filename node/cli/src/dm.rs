@@ -5,9 +5,9 @@ use serde_json::json;
 use wiber_client::{
     Client, Consistency, Conversation, ConversationQuery, DirectMessage, Read, ReadError, ReadFrom,
 };
-use wiber_protocol::{
-    chat_op::{HEADER_DELETED, HEADER_QUIET, deleted_offset},
+use wiber_protocol::chat::{
     conversation::{HEADER_SENDER, MAX_CONVERSATIONS, check_person, split_sender, topic_of},
+    op::{HEADER_DELETED, HEADER_QUIET, deleted_offset},
 };
 
 use crate::{

@@ -253,7 +253,7 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
     text += &gap_line(&gap);
     text += "later removals of users are undone, so their tokens work again: when the nodes run, repeat any later \
              `wiber users remove` and `wiber users erase` (docs/recovery.md#removed-users)\n";
-    if gap.format >= wiber_protocol::chat_op::PARTICIPANTS_FORMAT {
+    if gap.format >= wiber_protocol::chat::op::PARTICIPANTS_FORMAT {
         text += "later deletions of messages, removals from rooms and blocks are undone, too\n";
     }
     if may_be_elsewhere {

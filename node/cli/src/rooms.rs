@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use wiber_client::{Client, Consistency, DirectMessage, Grant, History, ListedRoom, Participant, RightSet};
-use wiber_protocol::rooms::{MAX_PAGE, check_room};
+use wiber_protocol::chat::rooms::{MAX_PAGE, check_room};
 
 use crate::{
     dm::{self, Message, Reading, parse_person},

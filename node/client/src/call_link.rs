@@ -1,4 +1,4 @@
-//! The connection that carries [calls](wiber_protocol::calls) to one node. Answers arrive in any order.
+//! The connection that carries [calls](wiber_protocol::chat::calls) to one node. Answers arrive in any order.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 use wiber_protocol::{
-    calls::{ACCEPTED, Answer, Call, REQUEST, Reply, put_frame, take_frame},
+    chat::calls::{ACCEPTED, Answer, Call, REQUEST, Reply, put_frame, take_frame},
     config::NodeSpec,
     line::MAX_ANSWER_LINE_BYTES,
     revocation::{ConnectionName, REVOKED_REASON},

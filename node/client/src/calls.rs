@@ -1,4 +1,4 @@
-//! Makes [the calls of people who talk](wiber_protocol::calls), for the gateway and for direct messages. They go to the
+//! Makes [the calls of people who talk](wiber_protocol::chat::calls), for the gateway and for direct messages. They go to the
 //! leader if the client reaches it, and otherwise to any node. Every call is safe to repeat.
 
 use std::{
@@ -8,9 +8,11 @@ use std::{
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 use wiber_protocol::{
-    calls::{Call, Changes, Declined, NewMessage, Reply},
-    conversation::people_of,
-    people::NewsPosition,
+    chat::{
+        calls::{Call, Changes, Declined, NewMessage, Reply},
+        conversation::people_of,
+        people::NewsPosition,
+    },
     record::LARGEST_BODY_BYTES,
 };
 

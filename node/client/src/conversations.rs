@@ -5,10 +5,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::{
-    calls::{Call, Declined, NewMessage, Position, Reply},
-    conversation::{ConversationPage, HEADER_SENDER, Mark, check_person, people_of, topic_of},
-    line::{ConversationCommand, ConversationQuery, ConversationReply, LineError},
-    rooms::check_room,
+    chat::{
+        calls::{Call, Declined, NewMessage, Position, Reply},
+        conversation::{ConversationPage, HEADER_SENDER, Mark, check_person, people_of, topic_of},
+        list_lines::{ConversationCommand, ConversationQuery, ConversationReply},
+        rooms::check_room,
+    },
+    line::LineError,
 };
 
 use crate::{

@@ -10,7 +10,7 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
 };
-use wiber_protocol::{conversation::MAX_AT_ONCE, line::LineError};
+use wiber_protocol::{chat::conversation::MAX_AT_ONCE, line::LineError};
 
 use crate::{Inner, ReadError, own_connection::OwnConnection};
 

@@ -105,9 +105,13 @@ pub use rooms::RoomError;
 pub use wiber_protocol as protocol;
 pub use wiber_protocol::{
     address::AddressError,
-    calls::Declined,
+    chat::{
+        calls::Declined,
+        conversation::{Conversation, ConversationPage, LastMessage},
+        list_lines::ConversationQuery,
+        rooms::{Grant, History, ListedRoom, Participant, ParticipantPage, Right, RightSet, RoomPage},
+    },
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},
-    conversation::{Conversation, ConversationPage, LastMessage},
     job::{
         Attempt, AttemptOutcome, Bucket, ChildCounts, ChildJob, ChildPage, ChildQuery, Durations, Enqueued,
         Figures, JobFilter, JobOptions, JobPage, JobProgress, JobRecord, JobSignal, JobStatus, JobStep,
@@ -121,12 +125,11 @@ pub use wiber_protocol::{
     },
     lanes::{LaneList, LaneRun, LaneWait, ListedLane},
     line::{
-        Consistency, ConversationQuery, Crashed, GroupDetails, GroupLine, LineError, PublishOptions,
-        RecordDetails, RecordLine, RecordLineError, SubscribeStart, TopicDetails, TopicLine, WorkRefusal,
+        Consistency, Crashed, GroupDetails, GroupLine, LineError, PublishOptions, RecordDetails, RecordLine,
+        RecordLineError, SubscribeStart, TopicDetails, TopicLine, WorkRefusal,
     },
     progress::Harm,
     record::Delay,
-    rooms::{Grant, History, ListedRoom, Participant, ParticipantPage, Right, RightSet, RoomPage},
     schedule::{Overlap, RunOutcome, Schedule, ScheduleDetails, SchedulePage, ScheduleRun, Times},
     settings::{GroupPolicy, LaneChanges, LaneConfig, LanePolicy, Rate, TopicChanges, TopicPolicy},
     topic_op::{Discard, Setting, TopicAction, TopicOp, TopicSettings},
@@ -217,7 +220,7 @@ struct Inner {
     job_read_turns: tokio::sync::Semaphore,
     /// The waits for job results take turns with this semaphore, so that only one wait polls its job's state at a time.
     fate_turn: tokio::sync::Semaphore,
-    marks: gathered::RequestBatcher<wiber_protocol::conversation::Mark>,
+    marks: gathered::RequestBatcher<wiber_protocol::chat::conversation::Mark>,
     removals: gathered::RequestBatcher<people::RemovalQuery>,
     /// The runtime of the client's tasks.
     runtime: tokio::runtime::Handle,

@@ -5,10 +5,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use wiber_protocol::{
-    calls::{Call, Declined, Reply},
+    chat::{
+        calls::{Call, Declined, Reply},
+        list_lines::ConversationQuery,
+        people::{NewsPage, NewsPosition, PeopleCommand, PeopleReply, Removal},
+    },
     gateway::Refusing,
-    line::{Consistency, ConversationQuery, LineError},
-    people::{NewsPage, NewsPosition, PeopleCommand, PeopleReply, Removal},
+    line::{Consistency, LineError},
 };
 
 use crate::{

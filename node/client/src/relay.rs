@@ -10,8 +10,8 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::{
+    chat::people::{PeopleCommand, PeopleReply},
     line::LineError,
-    people::{PeopleCommand, PeopleReply},
 };
 
 use crate::{Client, Inner, connection_error::ConnectionError, dialer::ConnectionPurpose, wire::Wire};

@@ -2,9 +2,11 @@
 
 use tokio::time::Instant;
 use wiber_protocol::{
-    calls::{Call, Declined, Reply},
+    chat::{
+        calls::{Call, Declined, Reply},
+        rooms::{Grant, Participant, ParticipantPage, RoomPage},
+    },
     line::LineError,
-    rooms::{Grant, Participant, ParticipantPage, RoomPage},
 };
 
 use crate::{Client, DEFAULT_PUBLISH_DEADLINE, calls::CallError};

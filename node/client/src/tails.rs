@@ -18,7 +18,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::{
-    conversation::people_of,
+    chat::conversation::people_of,
     line::{OriginLine, check_topic},
 };
 

@@ -5,10 +5,8 @@
 //! the same types that the node encodes them with.
 
 pub mod address;
-pub mod call_lines;
-pub mod calls;
 pub mod census;
-pub mod chat_op;
+pub mod chat;
 pub mod clients;
 pub mod codec;
 pub mod config;
@@ -18,7 +16,6 @@ pub mod denial;
 pub mod entry;
 pub mod error_kinds;
 pub mod event;
-mod grant;
 pub mod group_events;
 pub mod group_op;
 pub mod group_report;
@@ -44,7 +41,6 @@ pub mod record;
 pub mod reorder;
 pub mod restore;
 pub mod revocation;
-pub mod rooms;
 pub mod rpc;
 pub mod schedule;
 pub mod settings;
@@ -64,7 +60,6 @@ pub fn version_line(commit: &str) -> String {
     format!("{VERSION} ({commit})")
 }
 
-pub use self::{
-    line::{conversation, gateway, people},
-    stream_op::import,
-};
+pub use self::{line::gateway, stream_op::import};
+// Released paths.
+pub use crate::chat::{call_lines, calls, conversation, op as chat_op, people, rooms};

@@ -12,10 +12,9 @@ use std::{fmt, io::Write as _};
 use serde::{Deserialize, Serialize};
 
 mod command;
-pub mod conversation;
 mod error;
 mod group_details;
-mod headers;
+pub(crate) mod headers;
 mod http;
 mod input_limits;
 mod listing;
@@ -29,6 +28,7 @@ mod splitter;
 mod topic_details;
 mod work_reply;
 
+pub use command::gateway;
 pub(crate) use command::words;
 pub use command::{
     Command, CommandError, KeySubscribeCommand, Keys, Membership, PublishCommand, PublishError,
@@ -37,14 +37,12 @@ pub use command::{
     check_message, check_pattern, check_setting, check_topic, decode_header, parse_seconds,
 };
 pub use command::{
-    ConnectionCommand, ConversationCommand, ConversationQuery, ConversationReply, Crashed, DoneCommand,
-    FailCommand, GroupName, JobReply, JobRequest, JobWrite, JobsCommand, StepCommand, StepRequest,
-    check_name,
+    ConnectionCommand, Crashed, DoneCommand, FailCommand, GroupName, JobReply, JobRequest, JobWrite,
+    JobsCommand, StepCommand, StepRequest, check_name,
 };
 pub use command::{
     QueueScheduleCommand, ScheduleCommand, ScheduleReply, check_listed_schedule_name, check_schedule_name,
 };
-pub use command::{check_participant, gateway, people};
 pub use group_details::GroupDetails;
 pub use http::looks_like_http;
 pub use input_limits::InputLimits;
@@ -61,6 +59,12 @@ pub use topic_details::TopicDetails;
 pub use work_reply::{WorkRefusal, WorkReply};
 
 pub use self::error::LineError;
+// Released paths.
+pub use crate::chat::{
+    conversation,
+    list_lines::{ConversationCommand, ConversationQuery, ConversationReply, check_participant},
+    people,
+};
 
 /// Maximum length of a command line in bytes, without its `\n`. This is the length of the longest message, plus 4,096
 /// bytes for the verb, the topic and the id. See [`InputLimits`] for larger messages.

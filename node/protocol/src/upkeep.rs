@@ -24,7 +24,7 @@ use std::{ffi::OsString, sync::Arc};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-pub use crate::chat_op::HISTORY_FORMAT;
+pub use crate::chat::op::HISTORY_FORMAT;
 use crate::{
     codec::{Compact, DecodeError, Reader, Wire},
     entry::{Entry, EntryKind},

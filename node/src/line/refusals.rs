@@ -2,7 +2,7 @@
 
 use wiber_broker::{AccessError, GroupRefusal, Key, ReadError, Session, WriteError, read::fetch::FetchError};
 use wiber_protocol::{
-    chat_op::ChatOutcome,
+    chat::op::ChatOutcome,
     job_op::JobOutcome,
     line::{LineError, Reply, WorkRefusal},
     revocation::REVOKED_REASON,

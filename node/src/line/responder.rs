@@ -22,14 +22,14 @@ use wiber_broker::{
     platform::pauses::yield_if_slice_used,
 };
 use wiber_protocol::{
+    chat::{list_lines::ConversationCommand, people::PeopleCommand},
     clients::MAX_LISTED_SUBSCRIPTIONS,
     gateway::Refusing,
     line::{
-        Command, ConversationCommand, GroupDetails, JobRequest, JobsCommand, KeySubscribeCommand, Reply,
-        ScheduleCommand, TopicDetails, WorkReply,
+        Command, GroupDetails, JobRequest, JobsCommand, KeySubscribeCommand, Reply, ScheduleCommand,
+        TopicDetails, WorkReply,
     },
     pattern::Pattern,
-    people::PeopleCommand,
     position::PositionCommand,
     revocation::ConnectionName,
 };
@@ -74,7 +74,7 @@ pub(super) enum PendingReply {
     Pull(Box<(BegunPull, u64)>),
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
-    Call(Box<wiber_protocol::calls::Call>),
+    Call(Box<wiber_protocol::chat::calls::Call>),
     Refusing(Refusing),
     Position(Box<PositionCommand>),
     Jobs(Box<JobsCommand>),

@@ -4,15 +4,12 @@
 //! option therefore has a separate type. [`Request`] combines [`Command`] and these types for the node.
 
 use wiber_protocol::{
-    call_lines,
-    calls::Call,
+    chat::{call_lines, calls::Call, list_lines::ConversationCommand, people::PeopleCommand},
     gateway::Refusing,
     line::{
-        Command, CommandError, ConnectionCommand, ConversationCommand, JobRequest, JobWrite, JobsCommand,
-        KeySubscribeCommand, LineError, PublishError, ReadCommand, ReceiptCommand, ScheduleCommand,
-        StopCommand, TopicCommand,
+        Command, CommandError, ConnectionCommand, JobRequest, JobWrite, JobsCommand, KeySubscribeCommand,
+        LineError, PublishError, ReadCommand, ReceiptCommand, ScheduleCommand, StopCommand, TopicCommand,
     },
-    people::PeopleCommand,
     position::PositionCommand,
     topic_op::TopicAction,
 };

@@ -4,15 +4,13 @@
 //! This module coordinates the parts of the state. A rule that concerns only one part is a method of that part.
 
 mod admission;
+mod chat;
 mod done;
 mod finish;
 mod gap;
 mod import;
 mod jobs;
-mod markers;
-mod participants;
 mod restore;
-mod rooms;
 mod schedules;
 mod stream_changes;
 mod stream_messages;
@@ -22,7 +20,7 @@ mod topic_changes;
 use std::{collections::BTreeSet, sync::Arc};
 
 use wiber_protocol::{
-    chat_op::{ChatOutcome, ChatRefusal},
+    chat::op::{ChatOutcome, ChatRefusal},
     import::Imported,
     job_op::NOTES_TOPIC,
     record::{Batch, Origin, Record},

@@ -3,7 +3,7 @@
 //! Messages and changes are both stored as a [`Record`]. The kind is determined by which optional fields are set.
 
 use wiber_protocol::{
-    chat_op::{ChatChange, ChatOp},
+    chat::op::{ChatChange, ChatOp},
     group_op::{GroupAction, GroupOp},
     job::Steering,
     job_op::{JobOp, SignalOp, StepOp},

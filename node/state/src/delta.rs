@@ -32,9 +32,11 @@ use super::{
     topic::EncodingBaseline,
 };
 use crate::{
-    app_queues::{AppQueueChanges, AppQueues},
+    chat::{
+        app_queues::{AppQueueChanges, AppQueues},
+        rooms::{RoomChanges, SavedRooms},
+    },
     jobs::{JobChanges, SavedJobs},
-    rooms::{RoomChanges, SavedRooms},
     topics::saving::put_topic,
 };
 

@@ -8,8 +8,8 @@
 //! several parts, `saving.rs` saves and restores it, and `export.rs` exports topics from it.
 
 mod ages;
-mod app_queues;
 mod apply;
+mod chat;
 mod checkpoint;
 mod chunks;
 mod command;
@@ -31,12 +31,9 @@ mod now;
 mod old_groups;
 mod overlaps;
 mod paged;
-mod participant;
-mod people;
 mod read;
 mod restores;
 mod revocations;
-mod rooms;
 mod saved;
 mod saving;
 mod schedules;
@@ -57,21 +54,20 @@ mod weight;
 use std::sync::Arc;
 
 use wiber_protocol::{
+    chat::{people::News, rooms::RoomEvent},
     codec::DecodeError,
     entry::{Cut, Entry, EntryKind},
     ids::LogId,
     job_op::NOTES_TOPIC,
     membership::Membership,
-    people::News,
     record::Batch,
-    rooms::RoomEvent,
     rpc::PublishOutcome,
     upkeep::{HISTORY_FORMAT, Upkeep},
 };
 
 pub use ages::{RetentionStep, RetentionSteps};
-pub use app_queues::AppQueues;
 pub use apply::{HEADER_PURGE_JOBS, MAX_WILDCARD_KEYS, fingerprint};
+pub use chat::{app_queues::AppQueues, people::ConversationIndex, rooms::Rooms};
 pub use checkpoint::Checkpoint;
 pub use chunks::{ChunkPlace, Chunks};
 pub use command::Command;
@@ -97,7 +93,6 @@ pub use index::{
 pub use invariant::{Invariant, Violation};
 pub use jobs::{HISTOGRAM_BOUNDS_MS, JobWakeups, Jobs, NameTotals, StoredResult, WakeupHash};
 pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
-pub use people::ConversationIndex;
 pub use read::{
     deletions::Trimmed,
     find::FoundEntries,
@@ -109,7 +104,6 @@ pub use read::{
 };
 pub use restores::Restores;
 pub use revocations::Revocations;
-pub use rooms::Rooms;
 pub use saved::{Packer, SavedState, SegmentChanges};
 pub use schedules::{PastRun, ScheduleOwner, ScheduleState, Schedules};
 pub use snapshot::{Snapshot, SnapshotEncoder};

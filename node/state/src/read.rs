@@ -1,11 +1,11 @@
 //! Read-only queries that combine several parts of the state.
 
+mod chat;
 pub(crate) mod deletions;
 pub(crate) mod find;
 pub(crate) mod jobs;
 pub(crate) mod listing;
 pub(crate) mod matching;
-mod rooms;
 pub(crate) mod selection;
 pub(crate) mod survey;
 

@@ -8,12 +8,12 @@
 
 mod arrival;
 mod change;
+mod chat;
 mod ends;
 mod expiry;
 mod form;
 mod gaps;
 mod lookup;
-mod participants;
 mod priorities;
 mod purge;
 mod spans;
@@ -29,7 +29,7 @@ pub(super) use self::{
     form::EncodingBaseline,
     purge::{Keys, Purge, WorkBudget},
 };
-use self::{lookup::CopiedRun, participants::Participants};
+use self::{chat::Participants, lookup::CopiedRun};
 pub use self::{
     lookup::{ListedTopic, SegmentRange},
     spans::{Span, SpanSteps},

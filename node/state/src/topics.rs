@@ -16,7 +16,9 @@ use std::{
 };
 
 use wiber_protocol::{
-    conversation::MARKERS_TOPIC, job_op::NOTES_TOPIC, pattern::Pattern, people::REMOVALS_TOPIC,
+    chat::{conversation::MARKERS_TOPIC, people::REMOVALS_TOPIC},
+    job_op::NOTES_TOPIC,
+    pattern::Pattern,
     status::STATUS_TOPICS,
 };
 

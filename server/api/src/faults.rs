@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use wiber_protocol::status::Fault;
 
 /// Scenarios publish their messages to this topic.
-pub const TOPIC: &str = wiber_protocol::rooms::FAULTS_TOPIC;
+pub const TOPIC: &str = wiber_protocol::chat::rooms::FAULTS_TOPIC;
 pub const PUBLISH_INTERVAL_MS: u64 = 500;
 /// The number of publishes after a scenario's faults are healed, for comparison.
 pub const PUBLISHES_AFTER_HEALING: usize = 4;

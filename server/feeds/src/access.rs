@@ -5,7 +5,7 @@
 
 use parking_lot::Mutex;
 use wiber_client::RecordDetails;
-use wiber_protocol::rooms::{Access, Right, RoomChange};
+use wiber_protocol::chat::rooms::{Access, Right, RoomChange};
 #[cfg(feature = "mutants")]
 use wiber_state::mutant::{self, Mutant};
 
@@ -178,7 +178,7 @@ impl SubscriptionAccess {
 
 #[cfg(test)]
 mod tests {
-    use wiber_protocol::rooms::Grant;
+    use wiber_protocol::chat::rooms::Grant;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use wiber_client::{Client, QueueChanges, WorkError, calls::CallError};
-use wiber_protocol::calls::{Call, Declined, Reply};
+use wiber_protocol::chat::calls::{Call, Declined, Reply};
 
 /// The pause after some jobs were added, so that the next ones share a commit.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use wiber_client::{RecordDetails, SubscriptionEvent, witness::NOT_CURRENT};
-use wiber_protocol::chat_op::{HEADER_DELETED, HEADER_ERASED};
+use wiber_protocol::chat::op::{HEADER_DELETED, HEADER_ERASED};
 
 /// The approximate memory of a record without its content.
 const RECORD_OVERHEAD_BYTES: usize = 768;

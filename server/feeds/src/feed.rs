@@ -19,7 +19,7 @@ use std::{
 
 use parking_lot::{Mutex, MutexGuard};
 use wiber_client::{Restart, tails::TopicEnd};
-use wiber_protocol::{chat_op::HEADER_DELETED, line::OriginLine};
+use wiber_protocol::{chat::op::HEADER_DELETED, line::OriginLine};
 
 use super::event::{Record, is_erasure_notice};
 

@@ -8,7 +8,7 @@ use wiber_client::{
     calls::{CallError, NewsCursor},
     witness::{Audit, AuditStep, Witness},
 };
-use wiber_protocol::{calls::Changes, conversation::MAX_AT_ONCE};
+use wiber_protocol::chat::{calls::Changes, conversation::MAX_AT_ONCE};
 
 /// The news of a gateway without users are batched for this long.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use wiber_protocol::{
+use wiber_protocol::chat::{
     calls::Changes,
     conversation::Conversation,
     people::{News, NewsKind},
@@ -193,7 +193,7 @@ impl RoomRows {
 
 #[cfg(test)]
 mod tests {
-    use wiber_protocol::rooms::{Grant, Tally};
+    use wiber_protocol::chat::rooms::{Grant, Tally};
 
     use super::*;
 

@@ -13,7 +13,7 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture};
 use tokio::time::{Instant, Sleep, sleep_until};
 use wiber_client::{SubscriptionEvent, tails::TopicEnd};
 use wiber_feeds::{Encoding, Event, Record, SubscriptionAccess, Verdict};
-use wiber_protocol::{calls::Origin, line::OriginLine};
+use wiber_protocol::{chat::calls::Origin, line::OriginLine};
 
 use super::{
     limits::{Account, WaitingRateLimit},

@@ -240,7 +240,7 @@ impl Account {
         self.spend_units(pace, |unit_bytes| 1 + bytes / unit_bytes, now)
     }
 
-    /// Like [`Self::spend`], for [what a node has read](wiber_protocol::calls::Answer::cost) for the user.
+    /// Like [`Self::spend`], for [what a node has read](wiber_protocol::chat::calls::Answer::cost) for the user.
     pub(super) fn spend_cost(&self, cost: u64, now: Instant) -> Option<Instant> {
         self.spend_units(
             WaitingRateLimit::Records,

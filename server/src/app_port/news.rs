@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use wiber_feeds::RoomNews;
-use wiber_protocol::{
+use wiber_protocol::chat::{
     calls::Changes,
     conversation::{Conversation, people_of, sorted_topic},
     people::{News, NewsKind},

@@ -9,9 +9,11 @@ use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use serde_json::Value;
 use wiber_client::RecordLine;
 use wiber_protocol::{
-    calls::StoredMessage,
-    chat_op::{HEADER_DELETED, HEADER_QUIET, deleted_offset},
-    conversation::{HEADER_SENDER, split_sender},
+    chat::{
+        calls::StoredMessage,
+        conversation::{HEADER_SENDER, split_sender},
+        op::{HEADER_DELETED, HEADER_QUIET, deleted_offset},
+    },
     job_op::HEADER_CONTENT_TYPE,
     topic_op::CONVERSATION_PREFIX,
 };

@@ -5,8 +5,8 @@
 use std::collections::{BTreeSet, HashMap};
 
 use serde::Deserialize;
-pub(super) use wiber_protocol::rooms::{PERSONAL_PREFIX, Right, RightSet};
-use wiber_protocol::{
+pub(super) use wiber_protocol::chat::rooms::{PERSONAL_PREFIX, Right, RightSet};
+use wiber_protocol::chat::{
     calls::{Listable, matches_wildcard},
     conversation::{people_of, sorted_topic, topic_of},
     rooms::is_open_to_users,

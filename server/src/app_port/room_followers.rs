@@ -8,7 +8,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use wiber_feeds::{RoomNews, RoomRows};
-use wiber_protocol::{calls::Changes, rooms::Participation};
+use wiber_protocol::chat::{calls::Changes, rooms::Participation};
 
 #[derive(Clone, Default)]
 pub(super) struct RoomFollowers(Arc<Mutex<Followers>>);

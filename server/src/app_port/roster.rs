@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use wiber_client::witness::NOT_CURRENT;
 use wiber_feeds::{AccessChange, SubscriptionAccess};
-use wiber_protocol::{calls::Changes, rooms::Access};
+use wiber_protocol::chat::{calls::Changes, rooms::Access};
 
 use super::{
     limits::{Account, Limits},

@@ -14,7 +14,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use wiber_protocol::calls::Start;
+use wiber_protocol::chat::calls::Start;
 
 use self::{sdk::Sdk, subscribing::Subscription};
 use super::{

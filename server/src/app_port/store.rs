@@ -17,11 +17,13 @@ use tokio::{
 use wiber_client::{Client, calls::CallError};
 use wiber_net::accept::LogInterval;
 use wiber_protocol::{
-    calls::{Call, Caller, Declined, Reply},
-    chat_op::ChatRefusal,
-    conversation::sorted_topic,
+    chat::{
+        calls::{Call, Caller, Declined, Reply},
+        conversation::sorted_topic,
+        op::ChatRefusal,
+        rooms::check_room,
+    },
     denial,
-    rooms::check_room,
 };
 
 use self::{

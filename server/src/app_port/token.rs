@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
-use wiber_protocol::conversation::check_person;
+use wiber_protocol::chat::conversation::check_person;
 
 use super::{
     keys::Keys,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use tokio::time::Instant;
-use wiber_protocol::rooms::Access;
+use wiber_protocol::chat::rooms::Access;
 
 use super::{
     limits::{Account, RefusingRateLimit},

@@ -10,9 +10,11 @@ use serde::Serialize;
 use wiber_api::{role::UserRole, service::HistoryPage};
 use wiber_client::{ConversationPage, DirectMessage, ReadError};
 use wiber_protocol::{
-    conversation::{check_person, topic_of},
+    chat::{
+        conversation::{check_person, topic_of},
+        rooms::check_room,
+    },
     line::{check_id, check_topic},
-    rooms::check_room,
 };
 
 use super::body::JsonBody;

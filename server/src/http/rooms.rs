@@ -9,9 +9,11 @@ use wiber_client::{
     Declined, Grant, History, Participant, ParticipantPage, Right, RightSet, RoomError, RoomPage,
 };
 use wiber_protocol::{
-    conversation::check_person,
+    chat::{
+        conversation::check_person,
+        rooms::{DEFAULT_PAGE, MAX_PAGE},
+    },
     line::check_topic,
-    rooms::{DEFAULT_PAGE, MAX_PAGE},
 };
 
 use super::body::{JsonBody, NoBody};

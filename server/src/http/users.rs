@@ -6,7 +6,7 @@ use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_client::UserError;
-use wiber_protocol::conversation::check_person;
+use wiber_protocol::chat::conversation::check_person;
 
 use super::body::JsonBody;
 use crate::{

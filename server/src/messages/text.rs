@@ -2,9 +2,9 @@
 
 use wiber_api::service::{MessageView, PublishRequest, ServiceError};
 use wiber_client::{DirectMessage, Publish, RecordLine};
-use wiber_protocol::{
-    chat_op::{HEADER_DELETED, HEADER_QUIET, deleted_offset},
+use wiber_protocol::chat::{
     conversation::{HEADER_SENDER, people_of, side_of},
+    op::{HEADER_DELETED, HEADER_QUIET, deleted_offset},
 };
 
 fn sender(request: &PublishRequest) -> Option<&str> {

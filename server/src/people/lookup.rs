@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::OnceCell, time::sleep};
 use wiber_client::{Client, witness::Witness};
-use wiber_protocol::rooms::ParticipantPage;
+use wiber_protocol::chat::rooms::ParticipantPage;
 
 use super::People;
 

@@ -24,7 +24,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use wiber_protocol::people::MAX_RELAYED_BYTES;
+use wiber_protocol::chat::people::MAX_RELAYED_BYTES;
 
 use self::{
     channels::Channels,

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use wiber_api::role::UserRole;
 use wiber_client::{ConversationPage, ConversationQuery};
 use wiber_protocol::{
-    conversation::{DEFAULT_CONVERSATIONS, MAX_CONVERSATIONS, check_person},
+    chat::conversation::{DEFAULT_CONVERSATIONS, MAX_CONVERSATIONS, check_person},
     line::check_topic,
 };
 

@@ -7,7 +7,7 @@ use wiber_api::{
     preview::{Needle, PREVIEW_BYTES, Preview, excerpt},
     words::{bytes, group_digits, split_last_digits, time_of_day},
 };
-use wiber_protocol::chat_op::HEADER_DELETED;
+use wiber_protocol::chat::op::HEADER_DELETED;
 
 use super::columns::SharedRowContent;
 use crate::{

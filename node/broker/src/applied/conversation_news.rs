@@ -6,12 +6,14 @@ use std::{collections::VecDeque, sync::Arc};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use wiber_protocol::{
-    calls::Changes,
-    chat_op::HEADER_QUIET,
-    conversation::{HEADER_SENDER, MARKERS_TOPIC, check_person, marked_side, people_of, split_sender},
-    people::{News, NewsKind, REMOVALS_TOPIC},
+    chat::{
+        calls::Changes,
+        conversation::{HEADER_SENDER, MARKERS_TOPIC, check_person, marked_side, people_of, split_sender},
+        op::HEADER_QUIET,
+        people::{News, NewsKind, REMOVALS_TOPIC},
+        rooms::{RoomChange, RoomEvent},
+    },
     record::Record,
-    rooms::{RoomChange, RoomEvent},
     rpc::PublishOutcome,
     topic_op::TopicAction,
 };

@@ -7,10 +7,12 @@ use std::{collections::BTreeMap, sync::Arc};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use wiber_protocol::{
-    conversation::{MARKERS_TOPIC, marked_side, people_of},
+    chat::{
+        conversation::{MARKERS_TOPIC, marked_side, people_of},
+        rooms::{Access, RoomEvent},
+    },
     jobs::QUEUE_GROUP,
     record::Record,
-    rooms::{Access, RoomEvent},
     rpc::PublishOutcome,
     stream_op::StreamOp,
 };

@@ -12,8 +12,8 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use tokio::sync::Notify;
 use wiber_folder::log_version::raise_version_for;
 use wiber_protocol::{
-    conversation::MARKERS_TOPIC, entry::Entry, event::EventKind, ids, membership::Membership, record::Batch,
-    rpc::PublishOutcome, upkeep::Upkeep,
+    chat::conversation::MARKERS_TOPIC, entry::Entry, event::EventKind, ids, membership::Membership,
+    record::Batch, rpc::PublishOutcome, upkeep::Upkeep,
 };
 use wiber_state::{
     Applied, Change, State,

@@ -5,9 +5,9 @@
 
 use std::io;
 
-use wiber_protocol::{
-    chat_op::ChatOp,
+use wiber_protocol::chat::{
     conversation::{MARKERS_TOPIC, marked_side},
+    op::ChatOp,
 };
 use wiber_state::Committed;
 

@@ -3,7 +3,7 @@
 use std::{io, ops::RangeInclusive, sync::Arc};
 
 use wiber_protocol::{
-    chat_op::ChatChange,
+    chat::op::ChatChange,
     codec::DecodeError,
     entry::{Cut, Entry, EntryKind},
     log_page::{EntrySummary, LogPage, PAGE_ENTRIES, PAGE_SEGMENTS, SegmentSummary, around},
@@ -97,8 +97,8 @@ fn describe_chat_change(change: &ChatChange) -> &'static str {
 
 fn describe_hidden_topic_record(topic: &str) -> Option<&'static str> {
     match topic {
-        wiber_protocol::conversation::MARKERS_TOPIC => Some(MARKER_DETAIL),
-        wiber_protocol::people::REMOVALS_TOPIC => Some("removes a user of an application"),
+        wiber_protocol::chat::conversation::MARKERS_TOPIC => Some(MARKER_DETAIL),
+        wiber_protocol::chat::people::REMOVALS_TOPIC => Some("removes a user of an application"),
         _ => None,
     }
 }

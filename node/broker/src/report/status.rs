@@ -290,8 +290,8 @@ impl StatusBoard {
     fn add_topics(status: &mut NodeStatus, replica: &Replica, state: &State) {
         status.applied_index = state.applied.map_or(0, |at| at.index);
         let hidden = [
-            wiber_protocol::conversation::MARKERS_TOPIC,
-            wiber_protocol::people::REMOVALS_TOPIC,
+            wiber_protocol::chat::conversation::MARKERS_TOPIC,
+            wiber_protocol::chat::people::REMOVALS_TOPIC,
         ];
         let hidden = hidden.map(|name| state.topics.high_watermark(name));
         status.record_count = state.record_count.saturating_sub(hidden.iter().sum());

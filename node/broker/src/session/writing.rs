@@ -10,8 +10,10 @@ use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use wiber_protocol::{
-    chat_op::{ChatOp, HEADER_DELETED},
-    conversation::people_of,
+    chat::{
+        conversation::people_of,
+        op::{ChatOp, HEADER_DELETED},
+    },
     event::EventKind,
     group_op::{GroupAction, GroupOp},
     job_op::{JobOp, NOTES_TOPIC},

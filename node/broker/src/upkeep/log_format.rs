@@ -3,7 +3,7 @@
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use wiber_protocol::chat_op::PARTICIPANTS_FORMAT;
+use wiber_protocol::chat::op::PARTICIPANTS_FORMAT;
 
 use crate::{
     replica::{Replica, leader::Leader},

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::timeout;
-use wiber_protocol::{chat_op::PARTICIPANTS_FORMAT, conversation::MARKERS_TOPIC};
+use wiber_protocol::chat::{conversation::MARKERS_TOPIC, op::PARTICIPANTS_FORMAT};
 use wiber_state::{Query, Start, mutant};
 
 use crate::{

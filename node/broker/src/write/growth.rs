@@ -5,9 +5,11 @@
 //! Whatever a job stores is accepted, too, because a job must be able to end.
 
 use wiber_protocol::{
-    chat_op::{ChatChange, ChatOp},
-    conversation::MARKERS_TOPIC,
-    people::REMOVALS_TOPIC,
+    chat::{
+        conversation::MARKERS_TOPIC,
+        op::{ChatChange, ChatOp},
+        people::REMOVALS_TOPIC,
+    },
     record::Record,
     rpc::PublishOutcome,
     stream_op::StreamOp,

@@ -6,11 +6,13 @@
 //! operation, so a new operation does not compile until its purpose is decided.
 
 use wiber_protocol::{
-    chat_op::{ChatChange, ChatOp},
+    chat::{
+        op::{ChatChange, ChatOp},
+        people::REMOVALS_TOPIC,
+    },
     group_op::GroupAction,
     job::Steering,
     job_op::{SignalOp, StepAction, StepOp},
-    people::REMOVALS_TOPIC,
     record::Record,
     restore::Restored,
     schedule::ScheduleAction,

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use wiber_protocol::{
-    chat_op::ChatOp,
+    chat::op::ChatOp,
     group_op::GroupOp,
     record::{Extras, Record},
     stream_op::StreamOp,

@@ -7,12 +7,14 @@ use clap::Args;
 use serde::Serialize;
 use wiber_client::{Client, Consistency, Queue, Read, ReadError, ReadFrom, RecordDetails, TopicDetails};
 use wiber_protocol::{
-    chat_op::{HEADER_DELETED, deleted_offset},
+    chat::{
+        conversation::people_of,
+        op::{HEADER_DELETED, deleted_offset},
+        rooms::MAX_PAGE,
+    },
     config::NodeSpec,
-    conversation::people_of,
     line::{check_headers, check_key},
     pattern::Pattern,
-    rooms::MAX_PAGE,
     settings::Retention,
 };
 

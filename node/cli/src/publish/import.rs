@@ -24,9 +24,11 @@ use serde::Deserialize;
 use serde_json::Value;
 use wiber_client::{Client, Discard, TopicAction, TopicChange, TopicChanges, TopicError, TopicPolicy};
 use wiber_protocol::{
-    chat_op::{HEADER_DELETED, deleted_offset},
+    chat::{
+        conversation::people_of,
+        op::{HEADER_DELETED, deleted_offset},
+    },
     config::NodeSpec,
-    conversation::people_of,
     line::check_topic,
 };
 

@@ -7,7 +7,7 @@ use std::{fmt::Write as _, sync::Arc};
 
 use anyhow::{Context as _, bail, ensure};
 use wiber_protocol::{
-    conversation::people_of,
+    chat::conversation::people_of,
     job_op::NOTES_TOPIC,
     jobs::{QUEUE_GROUP, RESULTS_PREFIX},
     record::{Origin, Record},

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use wiber_client::{DirectMessage, NewsFeed, Publish};
-use wiber_protocol::people::NewsPage;
+use wiber_protocol::chat::people::NewsPage;
 
 use crate::{
     backup::restore,

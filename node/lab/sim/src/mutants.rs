@@ -300,7 +300,7 @@ fn choose_workload(mutant: Mutant, settings: &mut Settings) {
             settings.max_ended_jobs = 20;
         }
         Mutant::AdoptionLosesMarker => {
-            settings.first_log_format = wiber_protocol::conversation::MARKERS_FORMAT;
+            settings.first_log_format = wiber_protocol::chat::conversation::MARKERS_FORMAT;
             settings.switches_after = Some(Duration::from_secs(1));
         }
         Mutant::SnapshotAtLastApplied => settings.retention.max_bytes = Some(60_000),

@@ -5,9 +5,8 @@ mod fault;
 use std::time::Duration;
 
 use wiber_protocol::{
-    chat_op::PARTICIPANTS_FORMAT,
+    chat::{conversation::MARKERS_FORMAT, op::PARTICIPANTS_FORMAT},
     config::{LimitsEntry, Retention},
-    conversation::MARKERS_FORMAT,
     job::JOBS_FORMAT,
     upkeep::NEWEST_LOG_FORMAT,
 };

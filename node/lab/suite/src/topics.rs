@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use rustix::process::Signal;
 use serde::Deserialize;
 use wiber_cli::bench::Load;
-use wiber_protocol::line::ConversationReply;
+use wiber_protocol::chat::list_lines::ConversationReply;
 
 use super::{Bench, Figure, Row, conn::Conn, speed::load, wait_for};
 use crate::numbers::format_count;

@@ -3,12 +3,11 @@
 //! White space separates words. The message of a `PUB` is the rest of the line, without the white space at the
 //! message's start and end. Verbs are upper case, except `PING`, which is accepted in any case.
 
+mod before;
 mod connection;
-mod conversation;
 pub mod gateway;
 mod listing;
 mod options;
-pub mod people;
 mod publish;
 mod read;
 mod receipt;
@@ -24,7 +23,6 @@ use std::fmt;
 
 pub use self::{
     connection::ConnectionCommand,
-    conversation::{ConversationCommand, ConversationQuery, ConversationReply, check_participant},
     options::PublishOptions,
     publish::{PublishCommand, PublishError},
     read::{ReadCommand, ReadSelect, ReadStart},

@@ -31,16 +31,16 @@ pub(super) fn push_header(out: &mut Vec<u8>, key: &str, value: &str) {
 }
 
 /// Appends the option ` --name value` with a percent-encoded value.
-pub(super) fn push_encoded_option(out: &mut Vec<u8>, name: &str, value: &str) {
+pub(crate) fn push_encoded_option(out: &mut Vec<u8>, name: &str, value: &str) {
     push_fmt(out, format_args!(" --{name} "));
     push_encoded(out, value);
 }
 
-pub(super) fn push_encoded(out: &mut Vec<u8>, value: &str) {
+pub(crate) fn push_encoded(out: &mut Vec<u8>, value: &str) {
     push_encoded_bytes(out, value.as_bytes());
 }
 
-pub(super) fn push_encoded_bytes(out: &mut Vec<u8>, value: &[u8]) {
+pub(crate) fn push_encoded_bytes(out: &mut Vec<u8>, value: &[u8]) {
     for &byte in value {
         if byte.is_ascii_graphic() && byte != b'%' {
             out.push(byte);

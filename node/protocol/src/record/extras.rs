@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use crate::{
-    chat_op::{ChatOp, Erasure, HISTORY_FORMAT, PARTICIPANTS_FORMAT},
+    chat::op::{ChatOp, Erasure, HISTORY_FORMAT, PARTICIPANTS_FORMAT},
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
     job::WorkerInfo,
     job_op::{JobOp, Terms},

@@ -215,7 +215,7 @@ pub enum PublishOutcome {
     /// The revocation is in effect.
     Revoked,
     Job(crate::job_op::JobOutcome),
-    Chat(crate::chat_op::ChatOutcome),
+    Chat(crate::chat::op::ChatOutcome),
     /// The record would add a topic or a row while a member is short of memory. The leader did not append it, so `apply`
     /// never has this outcome.
     NoMemory,

@@ -12,8 +12,10 @@ use wiber_broker::{
     platform::pauses::yield_if_slice_used,
 };
 use wiber_protocol::{
-    call_lines,
-    calls::{ACCEPTED, Answer, Call, Reply, put_frame, take_frame},
+    chat::{
+        call_lines,
+        calls::{ACCEPTED, Answer, Call, Reply, put_frame, take_frame},
+    },
     codec::Reader,
     line::{InputLimits, LineError},
 };

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use wiber_broker::{ConversationWatch, NotStored, platform::runtime};
-use wiber_protocol::line::{ConversationCommand, ConversationQuery, ConversationReply, LineError, Reply};
+use wiber_protocol::{
+    chat::list_lines::{ConversationCommand, ConversationQuery, ConversationReply},
+    line::{LineError, Reply},
+};
 
 use super::{Disconnected, Responder, Subscribed};
 use crate::line::{

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use wiber_broker::{NotStored, ReadError, RelayListener, platform::runtime};
 use wiber_protocol::{
+    chat::people::{PeopleCommand, PeopleReply},
     gateway::Refusing,
-    people::{PeopleCommand, PeopleReply},
 };
 
 use super::{Disconnected, Responder, Subscribed};

@@ -9,7 +9,7 @@ use std::{
 };
 
 use wiber_protocol::{
-    chat_op::ChatOp,
+    chat::op::ChatOp,
     job::FLOWS_FORMAT,
     job_op::{JobOutcome, Terms},
     record::Record,
@@ -167,9 +167,7 @@ impl State {
             None => self.duplicate_outcome(record, topic),
         };
         of_id
-            .filter(|outcome| {
-                *outcome != PublishOutcome::Expired || !super::participants::is_searched(record)
-            })
+            .filter(|outcome| *outcome != PublishOutcome::Expired || !super::chat::is_searched(record))
             .or_else(|| self.work_queue_refusal(record))
             .or_else(|| self.marker_refusal(record))
             .or_else(|| self.send_refusal(record, topic))

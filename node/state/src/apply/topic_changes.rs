@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use wiber_protocol::{
+    chat::rooms::RoomChange,
     job::JobRef,
     job_op::{Cancellable, JobOp},
     jobs::Whereabouts,
     record::{Origin, Record},
-    rooms::RoomChange,
     rpc::PublishOutcome,
     settings::TopicPolicy,
     topic_op::TopicAction,

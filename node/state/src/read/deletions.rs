@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use wiber_protocol::{calls::Deletions, upkeep::HISTORY_FORMAT};
+use wiber_protocol::{chat::calls::Deletions, upkeep::HISTORY_FORMAT};
 
 use crate::{DELETED_TOPIC_TTL_MS, State, Topic};
 

@@ -5,10 +5,12 @@ mod deleting;
 use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_protocol::{
-    chat_op::{ChatChange, ChatOp, ChatOutcome, ChatRefusal, Erasure, HEADER_QUIET, Seen},
-    conversation::HEADER_SENDER,
+    chat::{
+        conversation::HEADER_SENDER,
+        op::{ChatChange, ChatOp, ChatOutcome, ChatRefusal, Erasure, HEADER_QUIET, Seen},
+        rooms::{Grant, MAX_BLOCKS_OF_PERSON, MAX_PARTICIPANTS, MAX_ROOMS_OF_PERSON},
+    },
     jobs::QueueChanges,
-    rooms::{Grant, MAX_BLOCKS_OF_PERSON, MAX_PARTICIPANTS, MAX_ROOMS_OF_PERSON},
     topic_op::TopicAction,
     upkeep::HISTORY_FORMAT,
     work_op::WorkAction,

@@ -10,7 +10,8 @@ use wiber_protocol::{job_op::NOTES_TOPIC, status::STATUS_TOPICS};
 
 use super::is_hidden;
 use crate::{
-    ConversationIndex, Invariant, RowTable, Topic, mutant, people::Places, sorted::reindex, weight::weight,
+    ConversationIndex, Invariant, RowTable, Topic, chat::people::Places, mutant, sorted::reindex,
+    weight::weight,
 };
 
 /// Sums over all topics.

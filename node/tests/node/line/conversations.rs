@@ -1,6 +1,6 @@
 //! Tests the lists of conversations, read markers, and paging backwards.
 
-use wiber_protocol::{conversation::ConversationPage, line::ConversationReply};
+use wiber_protocol::chat::{conversation::ConversationPage, list_lines::ConversationReply};
 
 use crate::{
     line::start_single_node,

@@ -2,7 +2,7 @@
 //! conversations with read markers.
 
 use serde_json::Value;
-use wiber_protocol::conversation::people_of;
+use wiber_protocol::chat::conversation::people_of;
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use super::{

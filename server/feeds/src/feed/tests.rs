@@ -209,7 +209,7 @@ fn the_notice_of_an_erasure_removes_all_records_from_the_feed_and_from_earlier_p
     notice.line.offset = 11;
     for (name, value) in [
         (HEADER_DELETED, "5"),
-        (wiber_protocol::chat_op::HEADER_ERASED, "3"),
+        (wiber_protocol::chat::op::HEADER_ERASED, "3"),
     ] {
         notice.line.headers.insert(name.to_owned(), value.to_owned());
     }

@@ -7,7 +7,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use wiber_client::Published;
-use wiber_protocol::{
+use wiber_protocol::chat::{
     calls::{Position, Start},
     conversation::DEFAULT_CONVERSATIONS,
     rooms::DEFAULT_PAGE,

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout_at};
-use wiber_protocol::{conversation::people_of, rooms::Access};
+use wiber_protocol::chat::{conversation::people_of, rooms::Access};
 
 use super::{Session, State};
 use crate::{

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 use wiber_client::calls::CallError;
 use wiber_protocol::{
-    calls::{Call, Reply},
+    chat::calls::{Call, Reply},
     gateway::{Refusing, UserOutage},
 };
 

@@ -8,7 +8,7 @@ use tokio::{
 };
 use wiber_client::{ConversationQuery, RecordLine, Subscribe, SubscribeStart};
 use wiber_feeds::Reader;
-use wiber_protocol::{
+use wiber_protocol::chat::{
     calls::{Call, Caller, Epoch, HistoryPage, ListPage, Opened, Position, Reply, Start},
     rooms::Access,
 };
@@ -197,7 +197,7 @@ impl Store {
         let mut cost = 0;
         let page = self.call(call, began, &mut cost, pick).await?;
         if let Some(until) = user.account.spend_cost(cost, Instant::now()) {
-            let _held = user.connection.charge(wiber_protocol::calls::PAGE_BYTES);
+            let _held = user.connection.charge(wiber_protocol::chat::calls::PAGE_BYTES);
             sleep_until(until).await;
         }
         Ok(page)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use wiber_protocol::{
+use wiber_protocol::chat::{
     calls::{Call, Reply},
     rooms::{MAX_PAGE, ParticipantPage, check_room},
 };
@@ -99,7 +99,7 @@ impl Store {
 
     pub(crate) async fn delete(&self, user: &User, topic: String, offset: u64) -> Result<bool, Refusal> {
         user.try_consume(RefusingRateLimit::Messages)?;
-        if topic.starts_with(wiber_protocol::rooms::PERSONAL_PREFIX) {
+        if topic.starts_with(wiber_protocol::chat::rooms::PERSONAL_PREFIX) {
             return Err(Refusal::DENIED);
         }
         let caller = Some(caller(user, Right::Subscribe, &topic)?);

@@ -5,10 +5,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::time::Instant;
 use wiber_client::{PublishError, Published, calls::CallError};
 use wiber_protocol::{
-    calls::{Allowance, Call, Declined, NewMessage, Position, Reply},
+    chat::{
+        calls::{Allowance, Call, Declined, NewMessage, Position, Reply},
+        rooms::check_room,
+    },
     denial,
     line::check_id,
-    rooms::check_room,
 };
 
 use super::{CALL_TIMEOUT, Store, caller};

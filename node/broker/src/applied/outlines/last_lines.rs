@@ -7,7 +7,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use wiber_protocol::conversation::LastMessage;
+use wiber_protocol::chat::conversation::LastMessage;
 use wiber_state::Committed;
 
 use crate::platform::runtime;

@@ -5,9 +5,9 @@
 
 use std::io;
 
-use wiber_protocol::{
-    chat_op::HEADER_QUIET,
+use wiber_protocol::chat::{
     conversation::{HEADER_SENDER, LastMessage, split_sender},
+    op::HEADER_QUIET,
 };
 use wiber_state::{Committed, Query, Start};
 

@@ -1,7 +1,7 @@
 //! Converts the `PublishOutcome` of a refused message or change into a `JetStream` error.
 
 use wiber_protocol::{
-    chat_op::ChatOutcome, revocation::REVOKED_REASON, rpc::PublishOutcome, stream_op::StreamRefusal,
+    chat::op::ChatOutcome, revocation::REVOKED_REASON, rpc::PublishOutcome, stream_op::StreamRefusal,
     work_op::WorkOutcome,
 };
 use wiber_state::{MAX_STREAM_SUBJECTS, State};

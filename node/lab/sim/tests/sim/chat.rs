@@ -6,10 +6,12 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use wiber_client::{Client, DirectMessage, Refusal};
 use wiber_protocol::{
-    calls::{Call, Caller, Reply},
-    chat_op::PARTICIPANTS_FORMAT,
+    chat::{
+        calls::{Call, Caller, Reply},
+        op::PARTICIPANTS_FORMAT,
+        rooms::Right,
+    },
     config::NetworkKind::Wan,
-    rooms::Right,
 };
 use wiber_sim::{
     clients::Clients,

@@ -11,7 +11,8 @@ use std::{cell::Cell, time::Duration};
 
 use tokio::time::sleep;
 use wiber_protocol::{
-    conversation::MARKERS_FORMAT, line::ConversationReply, people::PeopleReply, upkeep::NEWEST_LOG_FORMAT,
+    chat::{conversation::MARKERS_FORMAT, list_lines::ConversationReply, people::PeopleReply},
+    upkeep::NEWEST_LOG_FORMAT,
 };
 use wiber_sim::{clients::Wire, cluster::Cluster, run::with_healthy_cluster};
 use wiber_state::mutant::{Mutant, set_active_mutant};

@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::sleep;
 use wiber_protocol::{
-    chat_op::PARTICIPANTS_FORMAT,
+    chat::op::PARTICIPANTS_FORMAT,
     config::Retention,
     upkeep::{HISTORY_FORMAT, NEWEST_LOG_FORMAT},
 };

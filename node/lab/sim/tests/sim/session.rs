@@ -12,9 +12,9 @@ use wiber_broker::{
     read::render::WriteRecord,
     rights::{Rights, User},
 };
-use wiber_protocol::{
+use wiber_protocol::chat::{
     calls::{Call, Caller, Listable, NewMessage, Position, Reply, Start},
-    chat_op::PARTICIPANTS_FORMAT,
+    op::PARTICIPANTS_FORMAT,
     rooms::Right,
 };
 use wiber_sim::{clients::Wire, run::with_healthy_cluster};
@@ -69,11 +69,11 @@ fn a_user_lists_and_marks_only_the_conversations_that_it_may_read() {
             .network
             .session(0, Rights::Of(Arc::new(user)))
             .expect("a running node");
-        let mut query = wiber_protocol::line::ConversationQuery::new("zoe");
+        let mut query = wiber_protocol::chat::list_lines::ConversationQuery::new("zoe");
         query.limit = 1;
         let page = session.conversations(&query).await.expect("a list");
         assert_eq!((&*page.conversations[0].with, page.next_after), ("b", None));
-        let mark = |topic: &str| wiber_protocol::conversation::Mark {
+        let mark = |topic: &str| wiber_protocol::chat::conversation::Mark {
             topic: topic.into(),
             person: "zoe".into(),
             offset: 1,
@@ -85,7 +85,7 @@ fn a_user_lists_and_marks_only_the_conversations_that_it_may_read() {
         assert!(refusal.to_string().contains("switch-format"), "{refusal}");
         let leader = cluster.hosts[0].replica().expect("a running node");
         let switched = leader
-            .switch_format(wiber_protocol::conversation::MARKERS_FORMAT, "a test")
+            .switch_format(wiber_protocol::chat::conversation::MARKERS_FORMAT, "a test")
             .await;
         switched.expect("the node knows the format");
         assert_eq!(session.mark_read(&[mark("dm:b:zoe")]).await.ok(), Some(vec![1]));

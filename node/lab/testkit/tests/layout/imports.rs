@@ -62,7 +62,15 @@ fn read_tree<'a>(text: &'a str, prefix: &[String], found: &mut Vec<(Segments, St
 
 /// Reads the module in `file` and its submodules, except test-only submodules.
 fn read_module(file: &Path, folder: &Path, module: Segments, modules: &mut Modules) {
-    let code = code_without_tests(file);
+    let mut code = code_without_tests(file);
+    // The re-exports that keep released paths are no dependencies.
+    while let Some(start) = code
+        .find("pub use crate::chat::{")
+        .filter(|_| !module.starts_with(&["chat".to_owned()]))
+    {
+        let length = code[start..].find(';').expect("a statement has an end");
+        code.replace_range(start..=start + length, "");
+    }
     for (at, word) in code.match_indices("mod ") {
         let (name, rest) = first_word(&code[at + word.len()..]);
         let child = folder.join(name).with_extension("rs");
@@ -110,15 +118,26 @@ fn resolve(modules: &Modules, from: &[String], path: &[String]) -> Segments {
     module
 }
 
+/// A crate's folder `chat` gathers modules of several layers. They count as siblings of the crate's other modules.
+fn without_chat(module: &[String]) -> Segments {
+    match module {
+        [first, name, rest @ ..] if first == "chat" => [&[format!("chat/{name}")], rest].concat(),
+        _ => module.to_vec(),
+    }
+}
+
 /// Reads the crate whose first file is `root`.
 pub(crate) fn imports(root: &Path) -> Imports {
     let mut modules = Modules::new();
     read_module(root, root.parent().expect("a folder"), Vec::new(), &mut modules);
     let names = modules.keys().filter(|module| !module.is_empty());
-    let mut imports: Imports = names.map(|module| (module.join("::"), BTreeSet::new())).collect();
-    for (from, paths) in &modules {
+    let mut imports: Imports = names
+        .map(|module| (without_chat(module).join("::"), BTreeSet::new()))
+        .collect();
+    for (module, paths) in &modules {
+        let from = without_chat(module);
         for (path, _) in paths {
-            let to = resolve(&modules, from, path);
+            let to = without_chat(&resolve(&modules, module, path));
             if let Some(fork) = from.iter().zip(&to).position(|(one, other)| one != other) {
                 imports
                     .entry(from[..=fork].join("::"))

@@ -56,7 +56,7 @@ pub(crate) fn take_word(rest: &str, usage: LineError) -> Result<(&str, &str), Li
 }
 
 /// Returns the topic name at the start of `rest` and the text after it. An invalid topic name is an error.
-pub(super) fn take_topic(rest: &str, usage: LineError) -> Result<(&str, &str), LineError> {
+pub(crate) fn take_topic(rest: &str, usage: LineError) -> Result<(&str, &str), LineError> {
     let (topic, rest) = take_word(rest, usage)?;
     check_topic(topic)?;
     Ok((topic, rest))
@@ -74,7 +74,7 @@ pub(super) fn parse_single_topic(rest: &str, usage: LineError) -> Result<&str, L
 }
 
 /// Stores the value of an option. Returns the error `usage` if the option already has a value.
-pub(super) fn set_option_once<T>(slot: &mut Option<T>, value: T, usage: LineError) -> Result<(), LineError> {
+pub(crate) fn set_option_once<T>(slot: &mut Option<T>, value: T, usage: LineError) -> Result<(), LineError> {
     match slot.replace(value) {
         None => Ok(()),
         Some(_) => Err(usage),
@@ -83,7 +83,7 @@ pub(super) fn set_option_once<T>(slot: &mut Option<T>, value: T, usage: LineErro
 
 /// Parses the number that follows an option, and stores it in `slot`. Returns the rest of the line. An option that is
 /// given twice is an error.
-pub(super) fn take_number<'a>(
+pub(crate) fn take_number<'a>(
     rest: &'a str,
     slot: &mut Option<u64>,
     usage: LineError,
@@ -174,7 +174,7 @@ pub(super) fn push_words(out: &mut Vec<u8>, words: &[&str]) {
 }
 
 /// Appends the option ` --name value`.
-pub(super) fn push_option(out: &mut Vec<u8>, name: &str, value: impl std::fmt::Display) {
+pub(crate) fn push_option(out: &mut Vec<u8>, name: &str, value: impl std::fmt::Display) {
     push_fmt(out, format_args!(" --{name} {value}"));
 }
 

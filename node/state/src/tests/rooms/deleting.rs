@@ -31,7 +31,7 @@ fn a_deleted_room_takes_no_row_stays_closed_and_can_be_founded_again() {
     let mut state = reloaded(&state);
     assert_eq!(
         state.rooms.access("ride.7", "a"),
-        wiber_protocol::rooms::Access::Outsider
+        wiber_protocol::chat::rooms::Access::Outsider
     );
     assert_eq!(state.rooms.size_of("ride.7"), Some(0));
     assert!(!state.rooms.is_room("ride.100"));

@@ -14,10 +14,12 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use wiber_client::{Client, DirectMessage, PublishError, Published, ReadError, Refusal, calls::CallError};
 use wiber_protocol::{
-    calls::{Allowance, Call, Declined, Listable, NewMessage, Position, Reply, Start},
-    chat_op::PARTICIPANTS_FORMAT,
-    conversation::people_of,
-    line::ConversationQuery,
+    chat::{
+        calls::{Allowance, Call, Declined, Listable, NewMessage, Position, Reply, Start},
+        conversation::people_of,
+        list_lines::ConversationQuery,
+        op::PARTICIPANTS_FORMAT,
+    },
     topic_op::Setting,
 };
 
@@ -323,7 +325,7 @@ impl Action<'_> {
         ]);
         let limit = dice.between(1, 20);
         let call = Call::History {
-            caller: wiber_protocol::calls::Caller {
+            caller: wiber_protocol::chat::calls::Caller {
                 person: self.person.to_owned(),
                 is_granted: true,
             },

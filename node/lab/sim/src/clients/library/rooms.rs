@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use wiber_client::{Client, calls::CallError};
 use wiber_feeds::announce_messages;
-use wiber_protocol::{
+use wiber_protocol::chat::{
     calls::{Call, NewMessage, Reply},
     conversation::people_of,
 };

@@ -7,9 +7,11 @@ mod deliveries;
 use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_protocol::{
-    calls::NewMessage,
-    chat_op::{ChatOp, ChatOutcome, HEADER_QUIET, PARTICIPANTS_FORMAT},
-    conversation::{MARKERS_TOPIC, marked_side, side_of},
+    chat::{
+        calls::NewMessage,
+        conversation::{MARKERS_TOPIC, marked_side, side_of},
+        op::{ChatOp, ChatOutcome, HEADER_QUIET, PARTICIPANTS_FORMAT},
+    },
     record::Record,
     rpc::PublishOutcome,
     topic_op::TopicAction,

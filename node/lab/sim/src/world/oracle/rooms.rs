@@ -11,7 +11,7 @@ mod jobs;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wiber_protocol::{
+use wiber_protocol::chat::{
     calls::NewMessage,
     conversation::people_of,
     rooms::{Grant, History, Right, RoomEvent},

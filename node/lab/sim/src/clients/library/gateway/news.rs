@@ -7,7 +7,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 use wiber_feeds::{NewsEvent, follow_news};
-use wiber_protocol::{calls::Changes, people::NewsKind};
+use wiber_protocol::chat::{calls::Changes, people::NewsKind};
 
 use super::{CHECK_INTERVAL, Duty, Ends, Watched};
 use crate::{count::Count, say, topic_names::CONVERSATIONS, world::oracle::chat::Verdict};

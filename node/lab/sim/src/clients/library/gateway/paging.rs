@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use wiber_client::{Read, ReadFrom};
-use wiber_protocol::calls::{Call, Reply, Start};
+use wiber_protocol::chat::calls::{Call, Reply, Start};
 
 use super::Watched;
 use crate::{count::Count, topic_names::CONVERSATIONS, world::oracle::chat::Verdict};
@@ -58,7 +58,7 @@ impl Watched {
 
     async fn load_as_user(&self, before: u64, limit: u64) -> Option<OlderPage> {
         let call = Call::History {
-            caller: wiber_protocol::calls::Caller {
+            caller: wiber_protocol::chat::calls::Caller {
                 person: "reader".to_owned(),
                 is_granted: true,
             },

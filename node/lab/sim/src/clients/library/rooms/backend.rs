@@ -1,7 +1,7 @@
 //! Changes of participants and blocks, and deletions. The backend makes them, and users make some for themselves.
 
 use wiber_client::{Publish, UserError, calls::CallError};
-use wiber_protocol::{
+use wiber_protocol::chat::{
     calls::{Call, Declined, NewMessage, Reply},
     conversation::people_of,
     rooms::{Grant, History, Right},

@@ -14,11 +14,13 @@ use tokio::{
 use wiber_client::{Subscribe, SubscribeStart, SubscriptionEvent, tails::TopicEnd};
 use wiber_feeds::{Event, Reader, Record, SubscriptionAccess, Verdict as Judged};
 use wiber_protocol::{
-    calls::{Call, Opened, Position, Reply, Start},
-    chat_op::HEADER_DELETED,
+    chat::{
+        calls::{Call, Opened, Position, Reply, Start},
+        op::HEADER_DELETED,
+        people::NewsKind,
+        rooms::Right,
+    },
     line::OriginLine,
-    people::NewsKind,
-    rooms::Right,
 };
 
 use super::{Action, Application, CHECK_INTERVAL, gateway::RoomGateway, people_in};

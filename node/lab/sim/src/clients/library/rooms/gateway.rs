@@ -12,7 +12,7 @@ use tokio::{
     time::sleep,
 };
 use wiber_feeds::{AccessChange, NewsEvent, RoomNews, RoomRows, SubscriptionAccess, follow_news};
-use wiber_protocol::calls::Changes;
+use wiber_protocol::chat::calls::Changes;
 
 use super::Application;
 use crate::{

@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 use wiber_client::{PublishError, calls::CallError};
-use wiber_protocol::{
+use wiber_protocol::chat::{
     calls::{
         Allowance, Call, Caller, Declined, HistoryPage, ListPage, Listable, NewMessage, Position, Reply,
         Start,

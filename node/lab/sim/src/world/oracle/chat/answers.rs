@@ -1,7 +1,7 @@
 //! Checks the answers that people get. `floor` is the newest entry that any node had applied when the call began. An
 //! answer must follow from the log at that entry or a later one, which makes it strongly consistent.
 
-use wiber_protocol::{
+use wiber_protocol::chat::{
     calls::{HistoryPage, NewMessage, Start},
     conversation::{Conversation, side_of},
 };

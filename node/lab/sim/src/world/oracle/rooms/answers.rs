@@ -1,7 +1,7 @@
 //! Checks the answers to calls. `floor` is the newest entry that any node had applied when the call began. An answer must
 //! follow from the log at that entry or a later one.
 
-use wiber_protocol::{
+use wiber_protocol::chat::{
     calls::{HistoryPage, MAX_UNREAD_TOTAL, NewMessage, Start},
     conversation::Conversation,
     rooms::{Grant, ParticipantPage, Right},

@@ -1,10 +1,12 @@
 //! Applies committed records to the model, and checks that only those with the right are stored.
 
 use wiber_protocol::{
-    chat_op::{ChatChange, ChatOp, ChatOutcome, HEADER_DELETED, HEADER_ERASED, HEADER_QUIET, OffsetRuns},
-    conversation::{HEADER_SENDER, people_of},
+    chat::{
+        conversation::{HEADER_SENDER, people_of},
+        op::{ChatChange, ChatOp, ChatOutcome, HEADER_DELETED, HEADER_ERASED, HEADER_QUIET, OffsetRuns},
+        rooms::{Right, RoomChange, RoomEvent},
+    },
     record::Record,
-    rooms::{Right, RoomChange, RoomEvent},
     rpc::PublishOutcome,
     topic_op::TopicAction,
 };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_feeds::RoomNews;
-use wiber_protocol::{conversation::Conversation, people::NewsKind, rooms::Right};
+use wiber_protocol::chat::{conversation::Conversation, people::NewsKind, rooms::Right};
 
 use super::{Channel, Rooms, Verdict, Version, require};
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use wiber_protocol::{
-    chat_op::{ANNOUNCEMENT_JOB, HEADER_QUIET},
+    chat::op::{ANNOUNCEMENT_JOB, HEADER_QUIET},
     record::Record,
 };
 

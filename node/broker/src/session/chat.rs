@@ -1,0 +1,238 @@
+//! Serves [the calls of people who talk](wiber_protocol::chat::calls). Each takes one commit or one shared read index.
+
+mod announcing;
+mod compat;
+mod deleting;
+mod erasing;
+mod extent;
+mod hidden;
+mod lists;
+mod markers;
+mod news;
+mod reading;
+mod removals;
+mod rooms;
+mod sending;
+mod summaries;
+mod walk;
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::timeout,
+};
+use wiber_protocol::chat::{
+    calls::{Call, Caller, Declined, Position, Reply},
+    conversation::{Mark, side_of},
+    rooms::Right,
+};
+
+use self::extent::Extent;
+pub use self::{hidden::NotStored, lists::ConversationWatch};
+use super::{AccessError, ReadError, RecordNames, Session, WriteError};
+use crate::{
+    budget::output::{Account, PageReservation},
+    read::fetch::FetchError,
+    replica::{Replica, leader::Leader},
+    write::PublishResult,
+};
+
+/// How many pages, and how many searches, one connection reads at once. Others wait, while all other calls pass them.
+const MAX_LOG_READERS: usize = 8;
+/// A call that waits this long for its turn to read the log is declined, well before its caller gives up.
+const MAX_WAIT_FOR_TURN: Duration = Duration::from_secs(1);
+
+/// The calls of one connection.
+pub struct Calls {
+    session: Session,
+    account: Arc<Account>,
+    page_turns: Semaphore,
+    search_turns: Semaphore,
+}
+
+pub enum Served {
+    Reply(Reply),
+    /// A message has the same results as a publish.
+    Sent(RecordNames, PublishResult),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    #[error(transparent)]
+    Declined(#[from] Declined),
+    #[error(transparent)]
+    Write(#[from] WriteError),
+    #[error(transparent)]
+    Other(NotStored),
+}
+
+impl From<NotStored> for CallError {
+    fn from(error: NotStored) -> Self {
+        match error {
+            NotStored::Read(error) => error.into(),
+            NotStored::NoParticipant => Declined::Denied.into(),
+            error => Self::Other(error),
+        }
+    }
+}
+
+impl<E: Into<ReadError>> From<E> for CallError {
+    fn from(error: E) -> Self {
+        match error.into() {
+            ReadError::Fetch(FetchError::OutOfRange { .. }) => Declined::LostPosition.into(),
+            error => Self::Other(error.into()),
+        }
+    }
+}
+
+impl Session {
+    /// `account` pays for the memory of the pages that the calls read.
+    pub fn calls(&self, account: Arc<Account>) -> Calls {
+        Calls {
+            session: self.clone(),
+            account,
+            page_turns: Semaphore::new(MAX_LOG_READERS),
+            search_turns: Semaphore::new(MAX_LOG_READERS),
+        }
+    }
+}
+
+impl Calls {
+    /// Serves a call, and adds [its work](wiber_protocol::chat::calls::Answer::cost) to `cost`.
+    pub async fn serve(&self, call: Call, cost: &mut u64) -> Result<Served, CallError> {
+        call.check().map_err(WriteError::Invalid)?;
+        Ok(Served::Reply(match call {
+            Call::Send(message) => return Box::pin(self.send(&message, cost)).await,
+            Call::Read {
+                topic,
+                person,
+                position,
+            } => Reply::Read(Box::pin(self.read(topic, person, &position)).await?),
+            Call::Open {
+                topic,
+                caller,
+                right,
+                saved,
+            } => Reply::Opened(Box::pin(self.open(&topic, (&caller, right), saved)).await?),
+            Call::History {
+                topic,
+                caller,
+                start,
+                epoch,
+                limit,
+            } => {
+                Reply::History(Box::pin(self.history((&topic, &caller), (start, &epoch), limit, cost)).await?)
+            }
+            Call::List {
+                person,
+                after,
+                limit,
+                listable,
+            } => Reply::List(Box::pin(self.list(person, (after, limit), &listable, cost)).await?),
+            Call::Removal(person) => {
+                Reply::Removal(Box::pin(self.session.last_removals(&[person])).await?.remove(0))
+            }
+            Call::News { after, with_rows } => {
+                Reply::News(Box::pin(self.session.changes_for_gateway(after, with_rows)).await?)
+            }
+            Call::Join { room, person, grant } => {
+                Reply::Joined(Box::pin(self.join(&room, &person, grant)).await?)
+            }
+            Call::Leave { room, person, is_own } => {
+                Reply::Changed(Box::pin(self.leave(&room, &person, is_own)).await?)
+            }
+            Call::Block {
+                blocker,
+                blocked,
+                holds,
+                is_own,
+            } => Reply::Changed(Box::pin(self.block([&blocker, &blocked], holds, is_own)).await?),
+            Call::Delete {
+                topic,
+                offset,
+                caller,
+            } => Reply::Changed(Box::pin(self.delete(&topic, offset, caller.as_ref(), cost)).await?),
+            Call::Erase { person, messages } => Reply::Erased(Box::pin(self.erase(&person, messages)).await?),
+            Call::Participants {
+                room,
+                after,
+                limit,
+                user,
+            } => Reply::Participants(
+                Box::pin(self.participants(&room, (after.as_deref(), limit), user.as_deref(), cost)).await?,
+            ),
+            Call::Rooms { after, limit } => {
+                Reply::Rooms(Box::pin(self.rooms(after.as_deref(), limit)).await?)
+            }
+            Call::Participations { person, after } => {
+                Reply::Participations(Box::pin(self.participations(&person, after.as_deref(), cost)).await?)
+            }
+            Call::Announce { queue, limit } => Reply::Changed(Box::pin(self.announce(&queue, limit)).await?),
+        }))
+    }
+
+    /// Returns the host and the client port of the leader, if that is another node.
+    pub fn other_leader(&self) -> Option<(String, u32)> {
+        match self.session.broker.replica.get()?.leader() {
+            Leader::Other { member, .. } => Some((member.host.clone(), member.port.into())),
+            Leader::Own { .. } | Leader::Unknown => None,
+        }
+    }
+
+    async fn read(&self, topic: String, person: String, position: &Position) -> Result<u64, CallError> {
+        self.session.check_reader(&topic)?;
+        let replica = self.replica()?;
+        // The gateway has checked the user's tokens for a conversation. Any other topic must be a room.
+        let caller = Caller {
+            is_granted: side_of(&topic, &person).is_some(),
+            person: person.clone(),
+        };
+        let check = async || {
+            let extent = Extent::for_user(&replica, &topic, &caller, Right::Subscribe)?;
+            let holds = position.epoch.is_empty()
+                || position.offset == 0
+                || extent.has_epoch(&replica, &position.epoch).await?;
+            let created = extent
+                .epoch
+                .created_index()
+                .filter(|_| !position.epoch.is_empty());
+            holds
+                .then_some(created)
+                .ok_or(CallError::Declined(Declined::LostPosition))
+        };
+        let mut created = check().await;
+        if created.is_err() || replica.log_format.current() < wiber_protocol::chat::op::PARTICIPANTS_FORMAT {
+            // This node may only be behind.
+            self.session.strong_replica().await?;
+            created = check().await;
+        }
+        let marks = [Mark {
+            topic,
+            person,
+            offset: position.offset,
+        }];
+        Ok(self.session.mark_read_in(&marks, created?).await?[0])
+    }
+
+    fn replica(&self) -> Result<Arc<Replica>, AccessError> {
+        Ok(self.session.broker.serving_replica()?)
+    }
+
+    async fn turn_to_read<'a>(
+        &self,
+        turns: &'a Semaphore,
+    ) -> Result<(SemaphorePermit<'a>, PageReservation), Declined> {
+        let waiting = async {
+            Some((
+                turns.acquire().await.ok()?,
+                self.account.reserve_answer_page(0).await,
+            ))
+        };
+        let turn = timeout(MAX_WAIT_FOR_TURN, waiting).await.ok().flatten();
+        // One read index can wake thousands of calls. Without this yield, each would read its page before the next
+        // even began to wait, and later sends would queue behind all of them.
+        tokio::task::yield_now().await;
+        turn.ok_or(Declined::Overloaded)
+    }
+}

@@ -1,0 +1,212 @@
+//! Takes a person out of all rooms and blocks, and deletes what they wrote in rooms, in steps.
+//!
+//! From log format 8 on, one notice deletes all messages that a step has found, so that an erasure fits the reserve of a
+//! full disk. Before that, each message gets its own notice.
+
+use std::{ops::ControlFlow, time::Duration};
+
+use tokio::time::Instant;
+use wiber_protocol::{
+    chat::{
+        op::{ChatChange, ChatOutcome, Erasure, HEADER_ERASED, PARTICIPANTS_FORMAT},
+        rooms::Erased,
+    },
+    record::Record,
+    rpc::PublishOutcome,
+    upkeep::HISTORY_FORMAT,
+};
+use wiber_state::{Committed, Query, Rooms, Start, mutant};
+
+use super::{
+    CallError, Calls, NotStored,
+    rooms::refusal,
+    summaries::{cost_of, sender_of},
+};
+use crate::{replica::Replica, rights::ClusterRight};
+
+/// One request of an erasure begins no further step after this time.
+const ERASURE_TIME: Duration = Duration::from_millis(500);
+/// One step reads no further record after this time, once it has read records of `MIN_COST_PER_STEP`. So a slow disk does
+/// not multiply the notices.
+const STEP_TIME: Duration = Duration::from_millis(250);
+const MIN_COST_PER_STEP: u64 = 8_192;
+/// One step deletes at most this many messages. That bounds the work of `apply`.
+const MESSAGES_PER_STEP: usize = 32_768;
+/// The same before log format 8.
+const NOTICES_PER_STEP: usize = 256;
+
+/// The messages of a person that one step has found in a room.
+struct Found {
+    /// Only the newest message, if one notice is to delete all.
+    messages: Vec<Committed>,
+    /// The offsets of the older messages, which get no notice of their own.
+    earlier: Vec<u64>,
+    /// The step has read all records below this offset.
+    below: u64,
+}
+
+async fn find_messages(replica: &Replica, query: Query<'_>, person: &str) -> Result<Found, CallError> {
+    let has_one_notice = replica.log_format.current() >= HISTORY_FORMAT;
+    let most = if mutant::has_tiny_steps() {
+        3
+    } else if has_one_notice {
+        MESSAGES_PER_STEP
+    } else {
+        NOTICES_PER_STEP
+    };
+    let until = Instant::now() + STEP_TIME;
+    let mut found = Found {
+        messages: Vec::new(),
+        earlier: Vec::new(),
+        below: query.end,
+    };
+    let mut cost = 0;
+    let mut visit = |mut message: Committed| {
+        cost += cost_of(&message);
+        let offset = message.offset;
+        if sender_of(&message.record) == Some(person) {
+            if has_one_notice && let Some(older) = found.messages.pop() {
+                found.earlier.push(older.offset);
+            }
+            // The body would keep its whole log entry in memory.
+            message.record.body = bytes::Bytes::new();
+            found.messages.push(message);
+        }
+        let has_time = cost < MIN_COST_PER_STEP || Instant::now() < until;
+        if has_time && found.messages.len() + found.earlier.len() < most {
+            return ControlFlow::Continue(());
+        }
+        found.below = offset + 1;
+        ControlFlow::Break(())
+    };
+    replica.visit_forwards(query, &mut visit).await?;
+    Ok(found)
+}
+
+impl Calls {
+    pub(super) async fn erase(&self, person: &str, messages: bool) -> Result<Erased, CallError> {
+        let erasing = async {
+            if let Err(denied) = self.session.rights.check_cluster(ClusterRight::Operate) {
+                // A login that may erase conversations needs no further right for a person who has nothing else.
+                let has_more = messages
+                    || self.session.rights.check_follow(">").is_err()
+                    || self
+                        .session
+                        .strong_replica()
+                        .await?
+                        .state
+                        .read()
+                        .rooms
+                        .names(person);
+                return if has_more {
+                    Err(denied.into())
+                } else {
+                    Ok(Erased::default())
+                };
+            }
+            let (until, mut erased) = (Instant::now() + ERASURE_TIME, Erased::default());
+            loop {
+                let replica = self.session.strong_replica().await?;
+                erased.more = replica.log_format.current() >= PARTICIPANTS_FORMAT
+                    && (self.erase_some_rows(&replica, person, &mut erased).await?
+                        || messages && self.erase_some_messages(&replica, person, &mut erased).await?);
+                if !erased.more || Instant::now() >= until {
+                    return Ok(erased);
+                }
+            }
+        };
+        self.audited(
+            ("erase user", person, if messages { "messages" } else { "" }),
+            erasing,
+        )
+        .await
+    }
+
+    /// Returns false if the person is in no room and no block.
+    async fn erase_some_rows(
+        &self,
+        replica: &Replica,
+        person: &str,
+        erased: &mut Erased,
+    ) -> Result<bool, CallError> {
+        if !replica.state.read().rooms.names(person) {
+            return Ok(false);
+        }
+        let records = vec![self.change_record(
+            "",
+            ChatChange::Erase {
+                person: person.into(),
+            },
+        )];
+        match self.session.commit_change(replica, records).await?[0] {
+            PublishOutcome::Chat(ChatOutcome::Erased { rooms, blocks }) => {
+                erased.rooms += rooms;
+                erased.blocks += blocks;
+                Ok(true)
+            }
+            outcome => Err(refusal(outcome)),
+        }
+    }
+
+    /// Returns false if no room is left in which the person may have written. The state remembers the progress.
+    async fn erase_some_messages(
+        &self,
+        replica: &Replica,
+        person: &str,
+        erased: &mut Erased,
+    ) -> Result<bool, CallError> {
+        let (room, offsets, created) = {
+            let state = replica.state.read();
+            let mut rooms = state.rooms.left_behind(person).peekable();
+            let Some(first) = rooms.peek().map(|(room, _)| *room) else {
+                return Ok(false);
+            };
+            let found = rooms.find_map(|(room, offsets)| {
+                Some((room.clone(), offsets, state.topics.deletable(room)?.created_index))
+            });
+            found
+                .ok_or_else(|| NotStored::Refused(format!("the room {first} has the setting deny_delete")))?
+        };
+        let query = Query {
+            end: offsets.end,
+            created_index: Some(created),
+            ..Query::new(&room, Start::AtLeast(offsets.start))
+        };
+        let found = find_messages(replica, query, person).await?;
+        if !found.messages.is_empty() {
+            let notices = self.notices(&found, person, created);
+            let stored = self.commit_notices(replica, notices).await?;
+            if stored == 0 {
+                // Somebody else has deleted the newest message. The next step finds the older ones again.
+                return Ok(true);
+            }
+            erased.messages += stored + found.earlier.len() as u64;
+        }
+        let wiped = ChatChange::Wiped {
+            person: person.into(),
+            below: found.below,
+            created,
+        };
+        self.change(&room, wiped, |_| false).await?;
+        Ok(true)
+    }
+
+    fn notices(&self, found: &Found, person: &str, created: u64) -> Vec<Record> {
+        let notices = found.messages.iter().map(|message| {
+            let mut notice = self.notice(message, created);
+            if found.earlier.is_empty() {
+                return notice;
+            }
+            let target = message.offset;
+            let count = found.earlier.len() + 1;
+            notice.headers.push((HEADER_ERASED.to_owned(), count.to_string()));
+            notice.body = format!(r#"{{"deleted":{target},"erased":{count}}}"#).into();
+            notice.extras.get_or_insert_default().erasure = Some(Box::new(Erasure {
+                earlier: found.earlier.iter().copied().collect(),
+                author: Rooms::author_hash(person),
+            }));
+            notice
+        });
+        notices.collect()
+    }
+}

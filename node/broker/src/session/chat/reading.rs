@@ -1,0 +1,209 @@
+//! The calls that only read: where a subscription begins, a page of history, and a list of conversations.
+
+use std::{ops::ControlFlow, sync::Arc};
+
+use wiber_protocol::{
+    chat::{
+        calls::{
+            Caller, Declined, HistoryPage, ListPage, Listable, MAX_UNREAD_TOTAL, Opened, PAGE_BYTES,
+            PAGE_MESSAGES, Position, Start, StoredMessage,
+        },
+        conversation::{HEADER_SENDER, MAX_CONVERSATIONS},
+        list_lines::ConversationQuery,
+        op::{HEADER_DELETED, HEADER_QUIET, PARTICIPANTS_FORMAT},
+        rooms::Right,
+    },
+    job_op::HEADER_CONTENT_TYPE,
+};
+use wiber_state::{
+    Committed, Start as First,
+    mutant::{self, Mutant},
+};
+
+use super::{
+    CallError, Calls,
+    extent::Extent,
+    summaries::{cost_of, rows_of, unread_of},
+    walk::Walk,
+};
+use crate::replica::Replica;
+
+/// The size of a publication without its data, its id and its sender.
+const PUBLICATION_BYTES: usize = 128;
+
+impl Calls {
+    pub(super) async fn current_extent<'a>(
+        &self,
+        topic: &'a str,
+        caller: &Caller,
+        right: Right,
+    ) -> Result<(Arc<Replica>, Extent<'a>), CallError> {
+        self.session.rights.check_read(topic)?;
+        let replica = self.session.strong_replica().await?;
+        self.session.check_keys(topic, None)?;
+        let extent = Extent::for_user(&replica, topic, caller, right)?;
+        Ok((replica, extent))
+    }
+
+    pub(super) async fn open(
+        &self,
+        topic: &str,
+        (caller, right): (&Caller, Right),
+        saved: Option<Position>,
+    ) -> Result<Opened, CallError> {
+        let (replica, extent) = self.current_extent(topic, caller, right).await?;
+        let mut first = extent.log_start_offset.saturating_sub(1);
+        if !mutant::is_broken(Mutant::RecoveryIgnoresErasure) {
+            // A client from before an erasure may have messages that no notice names.
+            first = first.max(extent.erasure_notice);
+        }
+        let can_resume = match saved.filter(|saved| (first..=extent.high_watermark).contains(&saved.offset)) {
+            // At offset 0 the client has no records, so any epoch will do.
+            Some(saved) => saved.offset == 0 || extent.has_epoch(&replica, &saved.epoch).await?,
+            None => false,
+        };
+        Ok(Opened {
+            access: extent.access,
+            log_index: extent.log_index,
+            epoch: extent.epoch,
+            log_start_offset: extent.log_start_offset,
+            high_watermark: extent.high_watermark,
+            newest: extent.newest,
+            can_resume,
+        })
+    }
+
+    pub(super) async fn history(
+        &self,
+        (topic, caller): (&str, &Caller),
+        (start, epoch): (Start, &str),
+        limit: u64,
+        cost: &mut u64,
+    ) -> Result<HistoryPage, CallError> {
+        let (replica, extent) = self.current_extent(topic, caller, Right::History).await?;
+        let floor = if mutant::is_broken(Mutant::HistoryIgnoresJoining) {
+            0
+        } else {
+            extent.access.floor()
+        };
+        let has_start = match start {
+            Start::After(offset) if offset > extent.high_watermark => false,
+            Start::After(1..) | Start::Before(1..) if !epoch.is_empty() => match extent.epoch.created_index()
+            {
+                Some(_) => extent.has_epoch(&replica, epoch).await?,
+                None => epoch.split('_').next() == Some(&extent.epoch.cluster),
+            },
+            _ => true,
+        };
+        if !has_start {
+            return Err(Declined::LostPosition.into());
+        }
+        let _turn = self.turn_to_read(&self.page_turns).await?;
+        let (mut messages, mut bytes) = (Vec::new(), 0);
+        let mut add = |stored: Committed| {
+            bytes += published_bytes(&stored);
+            if stored.offset <= floor || bytes > PAGE_BYTES && !messages.is_empty() {
+                return ControlFlow::Break(());
+            }
+            *cost += cost_of(&stored);
+            messages.push(for_users(stored));
+            ControlFlow::Continue(())
+        };
+        let mut query = extent.query(First::AtLeast(floor + 1), limit.min(PAGE_MESSAGES));
+        match start {
+            Start::After(offset) if offset >= floor => query.start = First::At(offset + 1),
+            Start::Before(offset) if mutant::is_broken(Mutant::OlderPageOverlaps) => {
+                query.end = query.end.min(offset + 1);
+            }
+            Start::Before(offset) => query.end = offset.clamp(1, query.end),
+            Start::Oldest | Start::Newest | Start::After(_) => {}
+        }
+        let may_have_more = match start {
+            _ if limit == 0 || extent.high_watermark == 0 => extent.newest > 0,
+            Start::Oldest | Start::After(_) => {
+                replica.visit_forwards(query, &mut add).await?;
+                messages.last().is_some_and(|last| last.offset < extent.newest)
+            }
+            Start::Newest | Start::Before(_) => {
+                replica.visit_backwards(query, &mut add).await?;
+                messages.reverse();
+                messages.first().is_some_and(|first| first.offset > extent.oldest)
+            }
+        };
+        Ok(HistoryPage {
+            messages,
+            epoch: extent.epoch,
+            high_watermark: extent.high_watermark,
+            may_have_more,
+        })
+    }
+
+    pub(super) async fn list(
+        &self,
+        person: String,
+        (after, limit): (Option<String>, u64),
+        listable: &Listable,
+        cost: &mut u64,
+    ) -> Result<ListPage, CallError> {
+        let replica = self.session.strong_replica().await?;
+        let _turn = self.turn_to_read(&self.page_turns).await?;
+        let mut query = ConversationQuery::new(person);
+        (query.after, query.limit) = (after, limit);
+        let mut listed = Walk::new(&self.session, &replica, &query.person, Some(listable));
+        listed.add_rooms().await;
+        let mut unread = listed.only_unread();
+        let (topics, next_after) = listed.page(&query).await;
+        let rows = rows_of(&replica, &query.person, &topics, cost).await?;
+        // Until the markers have moved into rows, each must be read from the log. So only the newest conversations count.
+        let has_rows = replica.log_format.current() >= PARTICIPANTS_FORMAT && !replica.has_old_markers();
+        let mut unread_total = 0;
+        for _ in 0..if has_rows { u64::MAX } else { MAX_CONVERSATIONS } {
+            let Some((_, topic)) = unread.next().await.filter(|_| unread_total < MAX_UNREAD_TOTAL) else {
+                break;
+            };
+            unread_total += unread_of(&replica, &query.person, &topic).await?;
+            *cost += 2 * u64::from(!has_rows);
+        }
+        *cost += listed.cost() + unread.cost();
+        Ok(ListPage {
+            rows,
+            next_after,
+            unread_total: unread_total.min(MAX_UNREAD_TOTAL),
+        })
+    }
+}
+
+/// Estimates the size of a record as a publication in JSON.
+fn published_bytes(Committed { record, .. }: &Committed) -> usize {
+    let escaped = |byte: u8| match byte {
+        b'"' | b'\\' | b'\n' => 2,
+        ..b' ' => 6,
+        _ => 1,
+    };
+    let data = str::from_utf8(&record.body)
+        .map_or(record.body.len() * 4 / 3, |text| text.bytes().map(escaped).sum());
+    PUBLICATION_BYTES + record.id.len() + record.header(HEADER_SENDER).map_or(0, str::len) + data
+}
+
+fn for_users(
+    Committed {
+        mut record,
+        offset,
+        lamport,
+        ..
+    }: Committed,
+) -> StoredMessage {
+    (record.headers).retain(|(name, _)| {
+        [HEADER_SENDER, HEADER_QUIET, HEADER_DELETED].contains(&name.as_str())
+            || name.eq_ignore_ascii_case(HEADER_CONTENT_TYPE)
+    });
+    StoredMessage {
+        offset,
+        id: record.id,
+        corrected_us: record.corrected_us,
+        logical_time: lamport,
+        headers: record.headers,
+        // Copy the body, because a slice would keep its whole log entry in memory.
+        body: record.body.to_vec().into(),
+    }
+}

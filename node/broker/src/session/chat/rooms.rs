@@ -1,0 +1,291 @@
+//! Adds, removes and lists the participants of rooms, and sets blocks.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    chat::{
+        calls::Declined,
+        conversation::topic_of,
+        op::{ChatChange, ChatOp, ChatOutcome, PARTICIPANTS_FORMAT},
+        rooms::{Grant, ListedRoom, MAX_PAGE, Participant, ParticipantPage, Participation, Right, RoomPage},
+    },
+    record::Record,
+    rpc::PublishOutcome,
+};
+use wiber_state::State;
+use wiber_telemetry::audit::Outcome;
+
+use super::{CallError, Calls, NotStored};
+use crate::{
+    platform::pauses::yield_if_slice_used,
+    replica::Replica,
+    rights::SubjectUse,
+    session::{AccessError, WriteError},
+};
+
+/// This many rows cost a user as much as one record.
+const ROWS_PER_COST: u64 = 8;
+
+/// Returns the error for a change that `apply` has refused, or whose outcome is unknown.
+pub(super) fn refusal(outcome: PublishOutcome) -> CallError {
+    let refused = |reason: &str| NotStored::Refused(reason.to_owned()).into();
+    match outcome {
+        PublishOutcome::Chat(ChatOutcome::Refused(refusal)) => Declined::Refused(refusal).into(),
+        PublishOutcome::NeedsFormat(_) => Declined::NeedsFormat.into(),
+        PublishOutcome::DeleteDenied => Declined::DeleteDenied.into(),
+        PublishOutcome::NoSuchGroup => Declined::NoQueue.into(),
+        PublishOutcome::TooManyTopics => refused("a room needs a topic: raise limits.max_topics"),
+        PublishOutcome::TooManyTracked => {
+            refused("jobs are tracked records: raise limits.max_tracked_records")
+        }
+        PublishOutcome::TopicFull => refused("the queue is full"),
+        _ => NotStored::Unconfirmed.into(),
+    }
+}
+
+fn page_size(limit: u64) -> usize {
+    usize::try_from(limit.clamp(1, MAX_PAGE)).unwrap_or(1)
+}
+
+impl Calls {
+    /// Returns the replica, if the cluster has a log format with rooms.
+    pub(super) async fn replica_with_rooms(&self) -> Result<Arc<Replica>, CallError> {
+        let replica = self.replica()?;
+        let has_rooms = || replica.log_format.current() >= PARTICIPANTS_FORMAT;
+        if !has_rooms() {
+            // A new cluster is about to get the newest format.
+            if self.session.strong_replica().await?.log_format.is_new() {
+                return Err(AccessError::NotLeader.into());
+            } else if !has_rooms() {
+                return Err(Declined::NeedsFormat.into());
+            }
+        }
+        Ok(replica)
+    }
+
+    /// Checks the rights of the session's login, and runs `change`. A user's own change needs the rights to read and write
+    /// the topic. The backend's needs `manage`, and is audited as `action` with `details`.
+    pub(super) async fn authorized<T>(
+        &self,
+        topic: &str,
+        is_own: bool,
+        (action, details): (&'static str, &str),
+        change: impl Future<Output = Result<T, CallError>>,
+    ) -> Result<T, CallError> {
+        if is_own {
+            self.session.authorize(SubjectUse::publish(topic, None)).await?;
+            self.session.check_reader(topic)?;
+            return change.await;
+        }
+        let managed = async {
+            self.session.authorize(SubjectUse::manage(topic, None)).await?;
+            change.await
+        };
+        self.audited((action, topic, details), managed).await
+    }
+
+    pub(super) async fn audited<T>(
+        &self,
+        (action, object, details): (&'static str, &str, &str),
+        change: impl Future<Output = Result<T, CallError>>,
+    ) -> Result<T, CallError> {
+        let mut entry = self.session.audit(action, object);
+        entry.describe(details);
+        let result = change.await;
+        entry.end(match &result {
+            Ok(_) => Outcome::Done(None),
+            Err(CallError::Other(NotStored::Unconfirmed)) => Outcome::Unknown,
+            Err(error) => Outcome::refused(error),
+        });
+        result
+    }
+
+    pub(super) fn change_record(&self, topic: &str, change: ChatChange) -> Record {
+        self.session
+            .broker
+            .stamper()
+            .chat_op(topic, ChatOp::Change(change))
+    }
+
+    /// Commits a change, unless `is_moot` holds for a state that is known to be current. Returns whether it has changed
+    /// anything.
+    pub(super) async fn change(
+        &self,
+        topic: &str,
+        change: ChatChange,
+        is_moot: impl Fn(&State) -> bool,
+    ) -> Result<bool, CallError> {
+        let replica = self.replica_with_rooms().await?;
+        if is_moot(&replica.state.read()) && is_moot(&self.session.strong_replica().await?.state.read()) {
+            return Ok(false);
+        }
+        let records = vec![self.change_record(topic, change)];
+        match self.session.commit_change(&replica, records).await?[0] {
+            PublishOutcome::Chat(ChatOutcome::Changed(has_changed)) => Ok(has_changed),
+            PublishOutcome::NoMemory => Err(NotStored::NoMemory(self.session.memory_refusal()).into()),
+            outcome => Err(refusal(outcome)),
+        }
+    }
+
+    pub(super) async fn join(
+        &self,
+        room: &str,
+        person: &str,
+        grant: Grant,
+    ) -> Result<Participant, CallError> {
+        let joining = async {
+            let row = |state: &State| state.rooms.participation(room, person);
+            let change = ChatChange::Join {
+                person: person.into(),
+                grant,
+            };
+            self.change(room, change, |state| {
+                row(state).is_some_and(|row| row.grant == grant)
+            })
+            .await?;
+            // The leader has applied the change. A follower catches up.
+            let mut found = row(&self.replica()?.state.read()).filter(|row| row.grant == grant);
+            if found.is_none() {
+                found = row(&self.session.strong_replica().await?.state.read());
+            }
+            // Somebody may have removed the person at once.
+            let row = found.unwrap_or(Participation {
+                grant,
+                joined_after: 0,
+                read: 0,
+                own: Vec::new(),
+            });
+            Ok(Participant::new(person, &row))
+        };
+        let details = format!(
+            "user={person} allow={} history={}",
+            grant.allow,
+            grant.history.name()
+        );
+        self.authorized(room, false, ("add participant", &details), joining)
+            .await
+    }
+
+    pub(super) async fn leave(&self, room: &str, person: &str, is_own: bool) -> Result<bool, CallError> {
+        let leaving = async {
+            let change = ChatChange::Leave {
+                person: person.into(),
+            };
+            let has_left = (self.change(room, change, |state| {
+                state.rooms.participation(room, person).is_none()
+            }))
+            .await?;
+            if has_left || self.replica()?.state.read().rooms.is_room(room) {
+                return Ok(has_left);
+            }
+            Err(if is_own {
+                Declined::Denied
+            } else {
+                Declined::NotARoom
+            }
+            .into())
+        };
+        self.authorized(
+            room,
+            is_own,
+            ("remove participant", &format!("user={person}")),
+            leaving,
+        )
+        .await
+    }
+
+    pub(super) async fn block(
+        &self,
+        [blocker, other]: [&str; 2],
+        holds: bool,
+        is_own: bool,
+    ) -> Result<bool, CallError> {
+        let topic = topic_of(blocker, other).map_err(WriteError::Invalid)?;
+        let change = ChatChange::Block {
+            blocker: blocker.into(),
+            blocked: other.into(),
+            holds,
+        };
+        let changing = self.change(&topic, change, |state| {
+            state.rooms.blocks(blocker, other) == holds
+        });
+        let action = if holds { "block user" } else { "unblock user" };
+        self.authorized(&topic, is_own, (action, &format!("by={blocker}")), changing)
+            .await
+    }
+
+    pub(super) async fn participants(
+        &self,
+        room: &str,
+        (after, limit): (Option<&str>, u64),
+        user: Option<&str>,
+        cost: &mut u64,
+    ) -> Result<ParticipantPage, CallError> {
+        self.session.check_reader(room)?;
+        let (replica, mut page) = (self.session.strong_replica().await?, ParticipantPage::default());
+        let state = replica.state.read();
+        if user.is_some_and(|user| !state.rooms.access(room, user).permits(Right::Presence, false)) {
+            return Err(Declined::Denied.into());
+        }
+        page.count = state.rooms.size_of(room).ok_or(Declined::NotARoom)?;
+        let mut rows = state.rooms.participants(room, after);
+        page.participants = (rows.by_ref().take(page_size(limit)))
+            .map(|(user, row)| Participant::new(user, &row))
+            .collect();
+        page.next_after = rows
+            .next()
+            .and(page.participants.last())
+            .map(|last| last.user.clone());
+        *cost += page.participants.len() as u64 / ROWS_PER_COST;
+        Ok(page)
+    }
+
+    /// Lists the rooms that the session's login may read.
+    pub(super) async fn rooms(&self, after: Option<&str>, limit: u64) -> Result<RoomPage, CallError> {
+        let (replica, mut page) = (self.session.strong_replica().await?, RoomPage::default());
+        let mut after: Arc<str> = after.unwrap_or_default().into();
+        loop {
+            yield_if_slice_used().await;
+            let (state, earlier) = (replica.state.read(), after.clone());
+            let mut step = state.rooms.after(&earlier).take(page_size(MAX_PAGE)).peekable();
+            if step.peek().is_none() {
+                return Ok(page);
+            }
+            for (name, participants) in step {
+                after = name.clone();
+                let Some(topic) = state
+                    .topics
+                    .existing(name)
+                    .filter(|_| self.session.rights.check_read(name).is_ok())
+                else {
+                    continue;
+                };
+                if page.rooms.len() == page_size(limit) {
+                    page.next_after = page.rooms.last().map(|last| last.room.clone());
+                    return Ok(page);
+                }
+                let mut room = ListedRoom::default();
+                (room.room, room.participants, room.high_watermark) =
+                    (name.to_string(), participants, topic.high_watermark);
+                page.rooms.push(room);
+            }
+        }
+    }
+
+    pub(super) async fn participations(
+        &self,
+        person: &str,
+        after: Option<&str>,
+        cost: &mut u64,
+    ) -> Result<Vec<(Arc<str>, Participation)>, CallError> {
+        self.session.rights.check_follow(">")?;
+        let replica = self.session.strong_replica().await?;
+        let state = replica.state.read();
+        let rooms = state.rooms.of_person(person, after).take(page_size(MAX_PAGE));
+        let rows: Vec<_> = rooms
+            .filter_map(|room| Some((room.clone(), state.rooms.participation(room, person)?)))
+            .collect();
+        *cost += rows.len() as u64 / ROWS_PER_COST;
+        Ok(rows)
+    }
+}

@@ -1,0 +1,10 @@
+//! Messaging between people: conversations, rooms, and the calls about them.
+
+pub mod call_lines;
+pub mod calls;
+pub mod conversation;
+mod grant;
+pub mod list_lines;
+pub mod op;
+pub mod people;
+pub mod rooms;
