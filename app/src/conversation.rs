@@ -4,6 +4,7 @@
 //! new message until the cluster acknowledges or refuses it (see [`state`]). Without wasm, the view is a list and a
 //! form.
 
+mod amended;
 pub mod delivery;
 mod forms;
 pub mod line;

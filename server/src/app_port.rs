@@ -17,8 +17,8 @@ mod keys;
 mod limits;
 mod mailbox;
 mod news;
-mod payload;
 mod port;
+mod publication;
 mod refusal;
 mod rights;
 mod room_followers;
@@ -173,9 +173,15 @@ impl AppPort {
         figures.max_sockets.store(max_sockets, Relaxed);
         let port = Arc::new_cyclic(|port: &Weak<Port>| {
             let port = port.clone();
+            let counted_port = port.clone();
             let people = People::start(
                 parts.client.clone(),
                 parts.messages.feeds.witness.clone(),
+                move |page| {
+                    counted_port
+                        .upgrade()
+                        .map_or_else(Vec::new, |port| port.store.room_followers.uncounted(page))
+                },
                 move |event| {
                     if let Some(port) = port.upgrade() {
                         port.roster.dispatch_event(&port.store, &event);

@@ -10,6 +10,7 @@ pub(crate) mod audit;
 mod batch;
 mod board;
 mod body;
+mod chat;
 mod clients;
 mod conversations;
 mod download;
@@ -97,6 +98,7 @@ pub(crate) fn router(
     );
     let mut api = records::routes()
         .merge(conversations::routes())
+        .merge(chat::routes())
         .merge(rooms::routes())
         .merge(users::routes())
         .merge(batch::routes())

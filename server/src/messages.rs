@@ -172,18 +172,9 @@ impl Messages {
     /// Returns the newest `count` records of a conversation, at most [`HISTORY_LIMIT`]. If no majority answers within
     /// [`STRONG_READ_TIMEOUT`], the records come from one node and may be incomplete.
     pub(crate) async fn history(&self, convo: &str, count: usize) -> Result<HistoryPage, ServiceError> {
-        self.history_before(convo, None, count.min(HISTORY_LIMIT) as u64)
-            .await
-    }
-
-    /// Like [`Self::history`], for the records below the offset `before`.
-    pub(crate) async fn history_before(
-        &self,
-        convo: &str,
-        before: Option<u64>,
-        count: u64,
-    ) -> Result<HistoryPage, ServiceError> {
-        let page = self.read_last(convo, before, count).await?;
+        let page = self
+            .read_last(convo, None, count.min(HISTORY_LIMIT) as u64)
+            .await?;
         let consistency = page.consistency;
         let messages = page
             .records
@@ -288,7 +279,7 @@ impl Messages {
         self.client.watch_conversations(&query)
     }
 
-    async fn read_last(
+    pub(crate) async fn read_last(
         &self,
         convo: &str,
         before: Option<u64>,

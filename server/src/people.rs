@@ -21,11 +21,12 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 use wiber_client::{Client, Relay, RelayEvent, calls::CallError, witness::Witness};
-use wiber_feeds::{NewsEvent, follow_news};
+use wiber_feeds::{NewsEvent, NewsPage, follow_news};
 use wiber_protocol::{
     chat::{
-        calls::{Call, Changes, Reply},
+        calls::{Call, Reply},
         people::Removal,
+        requests::UnreadQuery,
         rooms::ParticipantPage,
     },
     denial,
@@ -47,7 +48,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy)]
 pub(crate) enum Event<'a> {
     /// Conversations, rooms or blocks have changed, topics have become queues, or news were lost.
-    News(&'a Changes),
+    News(&'a NewsPage),
     /// Some users were removed. Call [`People::is_removed`] to check a particular user.
     Removal,
     /// News and removals are overdue, so all users must look for another gateway.
@@ -159,6 +160,7 @@ impl People {
     pub(crate) fn start(
         client: Client,
         witness: Witness,
+        uncounted: impl Fn(&NewsPage) -> Vec<UnreadQuery> + Send + Sync + 'static,
         sink: impl Fn(Event<'_>) + Send + Sync + 'static,
     ) -> Self {
         let shared = Arc::new(Shared {
@@ -173,7 +175,7 @@ impl People {
             presence_caught_up: Notify::new(),
         });
         let (mut tasks, sink): (_, Sink) = (JoinSet::new(), Arc::new(sink));
-        tasks.spawn(shared.clone().follow_news(witness, sink.clone()));
+        tasks.spawn(shared.clone().follow_news(witness, uncounted, sink.clone()));
         tasks.spawn(shared.clone().exchange_presence(sink));
         Self {
             shared,
@@ -291,7 +293,12 @@ impl People {
 }
 
 impl Shared {
-    async fn follow_news(self: Arc<Self>, witness: Witness, sink: Sink) {
+    async fn follow_news(
+        self: Arc<Self>,
+        witness: Witness,
+        uncounted: impl Fn(&NewsPage) -> Vec<UnreadQuery> + Sync,
+        sink: Sink,
+    ) {
         let (has_users, mut failures) = (|| self.presence.lock().has_sockets(), 0_u64);
         let handle = |event| match event {
             NewsEvent::Page(page) => {
@@ -319,10 +326,10 @@ impl Shared {
                 self.news_index.send_replace(0);
             }
         };
-        follow_news(&self.client, &witness, has_users, handle).await;
+        follow_news(&self.client, &witness, has_users, uncounted, handle).await;
     }
 
-    fn dispatch_news(&self, page: &Changes, sink: &Sink) {
+    fn dispatch_news(&self, page: &NewsPage, sink: &Sink) {
         for Admission { key, removed_ms } in page.removals.iter().map(Admission::from) {
             let mut removals = self.removals.lock();
             let known = removals.entry(key).or_default();

@@ -10,6 +10,7 @@ use wiber_protocol::chat::conversation::split_sender;
 
 use super::{
     Context,
+    amended::Amended,
     delivery::{Delivery, OutgoingMessage, OwnDelivery, Receipt, StoredMessage},
     links,
     marks::Marks,
@@ -26,6 +27,8 @@ use crate::{
 
 /// Maximum number of characters of a message that a conversation shows. A longer message gets a link to its full text.
 const SHOWN_CHARS: usize = 5_000;
+/// Maximum number of names in the tooltip of a reaction.
+const SHOWN_NAMES: usize = 20;
 
 /// The delivery progress of a message that this page sends. The page draws the progress as up to three filled arrows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,6 +128,11 @@ fn excerpt(text: &str) -> Option<String> {
     Some(format!("{}… ", isolate_bidi(&text[..end])))
 }
 
+/// Returns a text without its sender, or JSON as it is written.
+fn shown_text(record: &MessageView) -> &str {
+    split_sender(&record.text, &record.topic, record.sender.as_deref()).1
+}
+
 /// Shows the text of a record. An empty, binary or long record gets a link to the topic's page.
 fn body(record: &MessageView, text: &str) -> AnyView {
     let (shown, link) = match (record.binary_bytes, excerpt(text)) {
@@ -206,9 +214,13 @@ fn position_text(offset: Option<u64>, logical_time: Option<u64>) -> String {
 pub fn key(line: &Line) -> String {
     match line {
         Line::Deleted { from, to } => format!("hole {from} {to}"),
-        Line::Stored(stored) => format!(
-            "{} {} {:?}",
-            stored.view.offset, stored.view.message_id, stored.own
+        Line::Stored(stored, amended) => format!(
+            "{} {} {:?} {:?} {:?}",
+            stored.view.offset,
+            stored.view.message_id,
+            stored.own,
+            amended.edit.as_ref().map(|edit| edit.offset),
+            amended.reactions
         ),
         Line::Outgoing(outgoing) => format!("{} {:?}", outgoing.message_id, outgoing.delivery),
     }
@@ -224,16 +236,37 @@ pub(super) fn line_view(line: Line, context: Context, marks: Marks) -> AnyView {
             };
             view! { <li class="hole">{format!("Offset {range}: deleted.")}</li> }.into_any()
         }
-        Line::Stored(stored) => stored_view(&stored, context, marks),
+        Line::Stored(stored, amended) => stored_view(&stored, &amended, context, marks),
         Line::Outgoing(outgoing) => outgoing_view(outgoing, context),
     }
 }
 
-fn stored_view(stored: &StoredMessage, Context { live, seat, .. }: Context, marks: Marks) -> AnyView {
+/// Shows that a message is edited, and its reactions.
+fn amendments(amended: &Amended) -> Option<AnyView> {
+    let edited = amended.edit.as_ref().map(|edit| {
+        view! { <a class="edited" href=pages::record(&edit.topic, edit.offset)>"edited"</a> }.into_any()
+    });
+    let reactions = amended.reactions.iter().map(|(key, people)| {
+        let names: Vec<&str> = people.iter().take(SHOWN_NAMES).map(String::as_str).collect();
+        let text = format!("{}{NBSP}{}", isolate_bidi(key), people.len());
+        view! { <span class="reaction" title=names.join(", ")>{text}</span> }.into_any()
+    });
+    let parts: Vec<AnyView> = edited.into_iter().chain(reactions).collect();
+    (!parts.is_empty()).then(|| view! { <span class="amended">{parts}</span> }.into_any())
+}
+
+fn stored_view(
+    stored: &StoredMessage,
+    amended: &Amended,
+    Context { live, seat, .. }: Context,
+    marks: Marks,
+) -> AnyView {
     let convo = &stored.view.topic;
     let status = stored_status(stored);
     let view = &stored.view;
-    let (sender, message) = split_sender(&view.text, convo, view.sender.as_deref());
+    let sender = split_sender(&view.text, convo, view.sender.as_deref()).0;
+    let newest = amended.edit.as_ref().unwrap_or(view);
+    let message = shown_text(newest);
     let at_ms = seconds_to_ms(view.timestamp);
     let is_from = |name: StoredValue<String>| sender == Some(&name.read_value());
     let own_seat = seat.filter(|seat| is_from(seat.person));
@@ -278,7 +311,7 @@ fn stored_view(stored: &StoredMessage, Context { live, seat, .. }: Context, mark
             data-state=if stored.own.is_some() { "delivered" } else { "stored" }
         >
             <span class="from" dir="auto" class:vh=is_plain>{sender.unwrap_or_default().to_owned()}</span>
-            <span class="text" dir="auto">{body(view, message)}</span>
+            <span class="text" dir="auto">{body(newest, message)}{amendments(amended)}</span>
             <span class="state">
                 {status.step.filter(|_| seat.is_none()).map(progress_arrows)}
                 <a class="place" title=about href=href rel=rel>{place}</a>
@@ -421,5 +454,24 @@ mod tests {
             (refused.step, refused.why.as_str()),
             (Some(SendProgress::Refused), "no")
         );
+    }
+
+    #[test]
+    fn each_shared_example_is_shown_as_it_was_sent() {
+        use wiber_protocol::chat::data::Data;
+
+        let examples = include_str!("../../../node/sdk/tests/messages.json");
+        let examples: serde_json::Value = serde_json::from_str(examples).unwrap();
+        for value in examples["sent"].as_array().unwrap() {
+            let data = Data::from(value.clone());
+            for body in [data.body_from_user("ada", "room"), data.body_from_backend("ada")] {
+                let record = MessageView {
+                    text: String::from_utf8(body.into()).unwrap(),
+                    sender: Some("ada".to_owned()),
+                    ..MessageView::default()
+                };
+                assert_eq!(Some(shown_text(&record)), data.as_text());
+            }
+        }
     }
 }

@@ -107,7 +107,7 @@ fn follow_newest(
             .count();
         if let Some(list) = list.get().filter(|_| is_at_end.get() || Some(outgoing) > before) {
             let newest = lines.iter().rev().find_map(|line| match line {
-                Line::Stored(newest) => Some(newest.view.offset),
+                Line::Stored(newest, _) => Some(newest.view.offset),
                 _ => None,
             });
             let seat = context.seat.filter(|_| !context.live.hidden());

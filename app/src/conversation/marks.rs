@@ -39,7 +39,7 @@ impl Marks {
                 transcript
                     .read()
                     .stored()
-                    .any(|view| view.deletes.is_none() && !view.message_id.starts_with(OWN_ID_PREFIX))
+                    .any(|view| !view.is_event() && !view.message_id.starts_with(OWN_ID_PREFIX))
             });
             Effect::new(move |_| has_users.get().then(|| seat.has_users.set(true)));
         }

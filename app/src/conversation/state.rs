@@ -13,8 +13,9 @@ use std::{
 use wiber_api::{service::MessageView, words::group_digits};
 use wiber_protocol::{chat::conversation::split_sender, record::MAX_BODY_BYTES};
 
-use super::delivery::{
-    Delivery, OutgoingMessage, OwnDelivery, StoredMessage, UnconfirmedMessage, parse_receipt,
+use super::{
+    amended::{self, Amended},
+    delivery::{Delivery, OutgoingMessage, OwnDelivery, StoredMessage, UnconfirmedMessage, parse_receipt},
 };
 
 /// Maximum number of stored messages that the page keeps. Messages that the user loaded by scrolling back do not count.
@@ -55,7 +56,7 @@ pub enum Line {
         from: u64,
         to: u64,
     },
-    Stored(StoredMessage),
+    Stored(Box<StoredMessage>, Box<Amended>),
     Outgoing(OutgoingMessage),
 }
 
@@ -89,7 +90,7 @@ pub enum QueueError {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Transcript {
     /// The stored messages, ordered by offset. A gap in the offsets means that the messages in between were deleted. The
-    /// notices of deletions are here too, but have no line.
+    /// notices of deletions, edits and reactions are here too, but have no line.
     stored: VecDeque<StoredMessage>,
     /// The offset of the next message that the page expects; `None` until the history was read.
     next_offset: Option<u64>,
@@ -178,7 +179,7 @@ impl Transcript {
         Arrival::Next
     }
 
-    /// Removes every message that a notice names, also from the outbox. A page of the history or the answer to a
+    /// Removes every message that a notice names, with its edits and reactions, also from the outbox. A page of the history or the answer to a
     /// publish request can arrive after the notice.
     fn drop_deleted(&mut self) {
         let deleted: Vec<u64> = self
@@ -189,16 +190,20 @@ impl Transcript {
         if deleted.is_empty() {
             return;
         }
-        self.retain(&|offset| !deleted.contains(&offset));
+        let amendments = self.stored().filter(|view| {
+            view.deletes.is_none() && view.target.is_some_and(|target| deleted.contains(&target))
+        });
+        let amendments: Vec<u64> = amendments.map(|view| view.offset).collect();
+        self.retain(&|offset| !deleted.contains(&offset) && !amendments.contains(&offset));
         self.outbox.retain(|outgoing| match &outgoing.delivery {
             Delivery::Acknowledged(receipt) => receipt.offset.is_none_or(|offset| !deleted.contains(&offset)),
             _ => true,
         });
     }
 
-    /// Returns the offset of the newest stored message that is no notice, or 0.
+    /// Returns the offset of the newest stored message that is no event, or 0.
     pub fn newest_message_offset(&self) -> u64 {
-        let newest = self.stored.iter().rfind(|stored| stored.view.deletes.is_none());
+        let newest = self.stored.iter().rfind(|stored| !stored.view.is_event());
         newest.map_or(0, |stored| stored.view.offset)
     }
 
@@ -446,7 +451,7 @@ impl Transcript {
         }
         let StoredMessage { view, own } = self.stored.iter().rfind(|stored| stored.view.message_id == id)?;
         let (sender, text) = split_sender(&view.text, &view.topic, view.sender.as_deref());
-        (view.binary_bytes.is_none() && view.deletes.is_none())
+        (view.binary_bytes.is_none() && !view.is_event())
             .then(|| known(sender.unwrap_or_default(), text, Some(view.offset), own.is_some()))
     }
 
@@ -466,6 +471,7 @@ impl Transcript {
     /// range of deleted messages, then the messages of the outbox.
     pub fn lines(&self) -> Vec<Line> {
         let mut lines = Vec::with_capacity(self.stored.len() + self.outbox.len());
+        let mut amended = amended::fold(self.stored());
         let mut expected = self.stored.front().map(|first| first.view.offset);
         for stored in &self.stored {
             let offset = stored.view.offset;
@@ -473,8 +479,11 @@ impl Transcript {
                 lines.push(Line::Deleted { from, to: offset - 1 });
             }
             expected = Some(offset + 1);
-            if stored.view.deletes.is_none() {
-                lines.push(Line::Stored(stored.clone()));
+            if !stored.view.is_event() {
+                lines.push(Line::Stored(
+                    stored.clone().into(),
+                    amended.remove(&offset).unwrap_or_default().into(),
+                ));
             }
         }
         lines.extend(self.outbox.iter().cloned().map(Line::Outgoing));

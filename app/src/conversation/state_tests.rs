@@ -20,6 +20,8 @@ fn message(offset: u64, id: &str) -> MessageView {
         binary_bytes: None,
         quiet: false,
         deletes: None,
+        event: None,
+        target: None,
     }
 }
 
@@ -28,7 +30,7 @@ fn offsets(transcript: &Transcript) -> Vec<u64> {
         .lines()
         .iter()
         .filter_map(|line| match line {
-            Line::Stored(stored) => Some(stored.view.offset),
+            Line::Stored(stored, _) => Some(stored.view.offset),
             _ => None,
         })
         .collect()
@@ -130,7 +132,7 @@ fn a_message_is_sent_then_acknowledged_then_stored() {
     assert_eq!(transcript.send_next(104), None);
     assert_eq!(transcript.receive(message(1, "m1")), Arrival::Next);
     assert_eq!(delivery(&transcript, "m1"), None);
-    let Line::Stored(stored) = &transcript.lines()[0] else {
+    let Line::Stored(stored, _) = &transcript.lines()[0] else {
         panic!("the message is not among the stored ones")
     };
     assert_eq!(
@@ -152,7 +154,7 @@ fn a_message_that_arrives_before_its_acknowledgement_is_shown_once() {
     assert!(!transcript.is_unconfirmed("m1"));
     transcript.handle_publish_answer("m1", "OK published m1 1 42", 5);
     assert_eq!(transcript.lines().len(), 1);
-    let Line::Stored(stored) = &transcript.lines()[0] else {
+    let Line::Stored(stored, _) = &transcript.lines()[0] else {
         panic!("the message is not among the stored ones")
     };
     let receipt = stored.own.as_ref().unwrap().receipt.as_ref().unwrap();
@@ -355,7 +357,7 @@ proptest! {
             }
             // The page shows the first messages of the topic, in order, without gaps and duplicates.
             let stored: Vec<String> = transcript.lines().into_iter().filter_map(|line| match line {
-                Line::Stored(stored) => Some(stored.view.message_id),
+                Line::Stored(stored, _) => Some(stored.view.message_id),
                 _ => None,
             }).collect();
             prop_assert_eq!(&stored[..], &topic[..stored.len()]);
@@ -363,7 +365,7 @@ proptest! {
             for number in 0..written {
                 let id = format!("own{number}");
                 let drawn = transcript.lines().iter().filter(|line| match line {
-                    Line::Stored(stored) => stored.view.message_id == id,
+                    Line::Stored(stored, _) => stored.view.message_id == id,
                     Line::Outgoing(outgoing) => outgoing.message_id == id,
                     Line::Deleted { .. } => false,
                 }).count();
@@ -409,4 +411,37 @@ fn a_refused_message_survives_a_reload_and_is_not_sent_again() {
     after.restore(before.unconfirmed());
     assert_eq!(after.send_next(0), None);
     assert_eq!(after.dismiss("m1").as_deref(), Some("a long letter"));
+}
+
+#[test]
+fn edits_and_reactions_are_shown_with_their_message_and_leave_with_it() {
+    let event = |offset: u64, event: &str, sender: &str, text: &str| MessageView {
+        event: Some(event.to_owned()),
+        target: Some(1),
+        deletes: (event == "deleted").then_some(1),
+        sender: Some(sender.to_owned()),
+        text: text.to_owned(),
+        ..message(offset, &offset.to_string())
+    };
+    let mut transcript = Transcript::from_history(vec![
+        message(1, "a"),
+        event(2, "edited", "ada", "ada: first"),
+        event(3, "reacted", "ada", r#"{"key":"+","on":true}"#),
+        event(4, "reacted", "bob", r#"{"key":"+","on":true}"#),
+        event(5, "edited", "ada", "ada: second"),
+        event(6, "reacted", "ada", r#"{"key":"+","on":false}"#),
+    ]);
+    let [Line::Stored(_, amended)] = &transcript.lines()[..] else {
+        panic!("{:?}", transcript.lines());
+    };
+    assert_eq!(amended.edit.as_ref().unwrap().text, "ada: second");
+    assert_eq!(
+        amended.reactions,
+        [("+".to_owned(), ["bob".to_owned()].into())].into()
+    );
+    transcript.receive(event(7, "deleted", "ada", ""));
+    assert_eq!(
+        transcript.stored().map(|view| view.offset).collect::<Vec<_>>(),
+        [7]
+    );
 }

@@ -41,8 +41,8 @@ use wiber_storage::{Disk, DiskFile, Log, Stamp};
 
 pub(crate) use cut_file::{check_snapshot_lost, is_lost_snapshot, read_cut_part, replace_closed_snapshot};
 pub(crate) use locators::{
-    AllRows, Coverage, Destination, FoundRows, Locator, LocatorSet, Merge, Row, Spot, Surveyed, TopicKey,
-    WantedRows,
+    AllRows, Amended, ChatRows, ChatView, Coverage, Damaged, Destination, FoundRows, Locator, LocatorSet,
+    Merge, Row, Spot, Surveyed, TopicKey, WantedRows,
 };
 pub(crate) use open::{OpenedIndex, open, saved_end};
 pub(crate) use writer::IndexWriter;

@@ -2,6 +2,7 @@
 //! node has applied all committed records.
 
 pub(crate) mod catch_up;
+pub(crate) mod chat;
 pub mod cursor;
 pub(crate) mod delayed;
 pub mod fetch;
@@ -17,6 +18,6 @@ pub mod start;
 mod subjects;
 mod sweeps;
 pub(crate) mod topics;
-mod visit;
+pub(crate) mod visit;
 
 pub use crate::replica::ReadIndexError;

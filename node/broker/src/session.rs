@@ -37,7 +37,7 @@ use parking_lot::Mutex;
 use wiber_protocol::{job::WorkerInfo, revocation::Sender, upkeep::ClusterLimits};
 
 pub use self::{
-    chat::{CallError, Calls, ConversationWatch, NotStored, Served},
+    chat::{CallError, Calls, ConversationWatch, NotStored},
     consumers::SubjectLimit,
     controls::{CleanError, Controls},
     following::AuthorizedSubscription,

@@ -8,6 +8,7 @@ pub(crate) mod leader_tasks;
 pub(crate) mod locators;
 pub(crate) mod log_format;
 pub(crate) mod old_markers;
+pub(crate) mod orphans;
 pub(crate) mod purge;
 pub(crate) mod retention;
 pub(crate) mod schedules;

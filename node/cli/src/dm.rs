@@ -1,13 +1,15 @@
 //! `wiber dm`: direct messages between two people. `wiber rooms` sends, reads and deletes in the same way.
 
 use clap::{Args, Subcommand};
+use serde::Serialize;
 use serde_json::json;
 use wiber_client::{
     Client, Consistency, Conversation, ConversationQuery, DirectMessage, Read, ReadError, ReadFrom,
 };
 use wiber_protocol::chat::{
-    conversation::{HEADER_SENDER, MAX_CONVERSATIONS, check_person, split_sender, topic_of},
-    op::{HEADER_DELETED, HEADER_QUIET, deleted_offset},
+    conversation::{MAX_CONVERSATIONS, check_person, topic_of},
+    data::Data,
+    message::{Envelope, Event, EventKind, Reacted},
 };
 
 use crate::{
@@ -274,33 +276,71 @@ async fn list(client: &Client, person: &str, consistency: Consistency, json: boo
     CONVERSATIONS.print_pages(next, json).await
 }
 
+/// A record as `--json` prints it.
+#[derive(Serialize)]
+struct Printed<'a> {
+    offset: u64,
+    id: &'a str,
+    sender: Option<&'a str>,
+    text: Option<&'a str>,
+    at_ms: i64,
+    data: &'a Data,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<&'a str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    quiet: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deletes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    event: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    target: Option<u64>,
+}
+
+fn record_line(envelope: &Envelope<'_>, data: &Data) -> String {
+    let line = |text: Option<&str>| message_line(envelope.user(), text);
+    let Some(Event { kind, target }) = envelope.event else {
+        return line(data.as_text());
+    };
+    match (kind, Reacted::from_body(data.as_bytes())) {
+        (EventKind::Deleted, _) => format!("(message {target} was deleted)"),
+        (EventKind::Reacted, Some(Reacted { key, on: true })) => {
+            format!("(reaction to message {target}) {}", line(Some(&key)))
+        }
+        (EventKind::Reacted, Some(Reacted { key, on: false })) => {
+            format!("(reaction to message {target} taken back) {}", line(Some(&key)))
+        }
+        _ => format!("(message {target} was edited) {}", line(data.as_text())),
+    }
+}
+
 /// Prints messages, and returns the offset of the last printed one.
 async fn print(client: &Client, read: &Read, json: bool) -> anyhow::Result<Option<u64>> {
     let mut printed = None;
     for record in client.read_page(read).await?.records {
-        let header = record.headers.get(HEADER_SENDER).map(String::as_str);
-        let (sender, text) = split_sender(&record.text, &record.topic, header);
-        let (offset, at_ms, text) = (
-            record.offset,
-            record.corrected_us / 1_000,
-            record.data.is_none().then_some(text),
-        );
-        let deletes = deleted_offset(&record.id, record.headers.get(HEADER_DELETED).map(String::as_str));
-        let line = deletes.map_or_else(
-            || message_line(sender, text),
-            |target| format!("(message {target} was deleted)"),
-        );
+        let body = record.body()?;
+        let envelope = Envelope::new(&record.topic, &record.id, &body, record.headers.iter());
+        let (offset, at_ms, data) = (record.offset, record.corrected_us / 1_000, envelope.data());
         if json {
-            let mut message =
-                json!({"offset": offset, "id": record.id, "sender": sender, "text": text, "at_ms": at_ms});
-            if record.headers.contains_key(HEADER_QUIET) {
-                message["quiet"] = true.into();
-            }
-            if let Some(target) = deletes {
-                message["deletes"] = target.into();
-            }
-            print_json(&message)?;
-        } else if !output::print(&format!("{offset} {} {line}\n", zoned_time(at_ms)))? {
+            let deletion = envelope.event.filter(|event| event.kind == EventKind::Deleted);
+            print_json(&Printed {
+                offset,
+                id: &record.id,
+                sender: envelope.user(),
+                text: data.as_text(),
+                at_ms,
+                data: &data,
+                encoding: data.encoding(),
+                quiet: envelope.is_quiet,
+                deletes: deletion.map(|event| event.target),
+                event: envelope.event.map(|event| event.kind.name()),
+                target: envelope.event.map(|event| event.target),
+            })?;
+        } else if !output::print(&format!(
+            "{offset} {} {}\n",
+            zoned_time(at_ms),
+            record_line(&envelope, &data)
+        ))? {
             break;
         }
         printed = Some(offset);

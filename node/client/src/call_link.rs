@@ -18,17 +18,20 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 use wiber_protocol::{
-    chat::calls::{ACCEPTED, Answer, Call, REQUEST, Reply, put_frame, take_frame},
+    chat::{
+        calls::{ACCEPTED, REQUEST, Reply, take_frame},
+        requests::{Answered, Cause, Request, Response},
+    },
     config::NodeSpec,
     line::MAX_ANSWER_LINE_BYTES,
     revocation::{ConnectionName, REVOKED_REASON},
 };
 
 use crate::{
+    call_compat::response_of_line,
     connection_error::ConnectionError,
     dialer::{ClusterId, ConnectionPurpose, Dialer, OpenError, OpenedConnection},
     link::TASK_ENDED_MESSAGE,
-    lost::COMMIT_TIMEOUT_ANSWER,
     reasons::{Failure, Reason},
     sender::Sender,
 };
@@ -43,18 +46,18 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The answer of a node that lacks calls.
 pub(crate) const OLD_NODE: &str = "ERR unknown";
 
-type Answered = Result<(Answer, Option<ClusterId>), Failure>;
-type Request = (Arc<Attempt>, oneshot::Sender<Answered>);
+type Outcome = Result<(Answered, Option<ClusterId>), Failure>;
+type Queued = (Arc<Attempt>, oneshot::Sender<Outcome>);
 
 /// One attempt of a call. Either the link's task sends it, or its caller withdraws it, whichever comes first.
 #[derive(Debug)]
 pub(crate) struct Attempt {
-    call: Arc<Call>,
+    call: Arc<Request>,
     is_taken: AtomicBool,
 }
 
 impl Attempt {
-    pub(crate) fn new(call: Arc<Call>) -> Arc<Self> {
+    pub(crate) fn new(call: Arc<Request>) -> Arc<Self> {
         Arc::new(Self {
             call,
             is_taken: false.into(),
@@ -88,7 +91,7 @@ impl SharedStatus {
 #[derive(Debug)]
 pub(crate) struct CallLink {
     /// `None` only asks the task to connect.
-    requests: mpsc::Sender<Option<Request>>,
+    requests: mpsc::Sender<Option<Queued>>,
     status: SharedStatus,
 }
 
@@ -107,7 +110,7 @@ impl CallLink {
     }
 
     /// Sends a call and waits for its answer, without a timeout.
-    pub(crate) async fn ask(&self, attempt: Arc<Attempt>) -> Answered {
+    pub(crate) async fn ask(&self, attempt: Arc<Attempt>) -> Outcome {
         let (caller, answer) = oneshot::channel();
         let asking = async {
             self.requests.send(Some((attempt, caller))).await.ok()?;
@@ -140,10 +143,10 @@ impl CallLink {
 struct Task {
     node: NodeSpec,
     dialer: Arc<Dialer>,
-    queue: mpsc::Receiver<Option<Request>>,
+    queue: mpsc::Receiver<Option<Queued>>,
     status: SharedStatus,
     /// The unanswered calls by their numbers, and whether each is a change.
-    waiting: BTreeMap<u64, (oneshot::Sender<Answered>, bool)>,
+    waiting: BTreeMap<u64, (oneshot::Sender<Outcome>, bool)>,
 }
 
 impl Task {
@@ -214,7 +217,7 @@ impl Task {
     async fn exchange(
         &mut self,
         mut opened: OpenedConnection,
-        mut next: Option<Request>,
+        mut next: Option<Queued>,
     ) -> Result<Infallible, ConnectionError> {
         let mut left = pin!(self.dialer.await_cluster_change(opened.cluster.clone()));
         let (mut sender, mut received, mut frame) =
@@ -230,7 +233,7 @@ impl Task {
                 if !caller.is_closed() && attempt.take() {
                     number += 1;
                     frame.clear();
-                    put_frame(&mut frame, number, &*attempt.call);
+                    attempt.call.put_frame(&mut frame, number);
                     sender.queue(&frame);
                     self.waiting.insert(number, (caller, attempt.call.is_change()));
                 }
@@ -274,13 +277,16 @@ impl Task {
         self.status.lock().is_working = true;
         let mut is_revoked = false;
         while let Some((number, mut frame)) = take_frame(received, MAX_ANSWER_LINE_BYTES).map_err(invalid)? {
-            let answer: Answer = frame.get("answer").map_err(invalid)?;
-            if let Reply::Line(line) = &answer.reply {
+            let mut answer: Answered = frame.get("answer").map_err(invalid)?;
+            if let Response::Reply(Reply::Line(line)) = answer.response {
+                answer.response = response_of_line(line);
+            }
+            if let Response::Failed(failure) = &answer.response {
                 self.dialer
                     .lost
-                    .mark_lost(name.filter(|_| line.as_bytes() == COMMIT_TIMEOUT_ANSWER));
+                    .mark_lost(name.filter(|_| failure.cause == Cause::Unconfirmed));
                 // A connection that is lost will be revoked, and can then change nothing.
-                is_revoked |= line.as_bytes() == COMMIT_TIMEOUT_ANSWER || line.ends_with(REVOKED_REASON);
+                is_revoked |= matches!(failure.cause, Cause::Unconfirmed | Cause::Revoked);
             }
             if let Some((caller, _)) = self.waiting.remove(&number) {
                 drop(caller.send(Ok((answer, cluster.cloned()))));

@@ -12,7 +12,9 @@ use wiber_protocol::{
         calls::{Call, Changes, Declined, NewMessage, Reply},
         conversation::people_of,
         people::NewsPosition,
+        requests::{Action, Amendment, Cause, Failure, Request, Response},
     },
+    line::LineError,
     record::LARGEST_BODY_BYTES,
 };
 
@@ -22,8 +24,8 @@ use crate::{
     call_link::{Attempt, CallLink, OLD_NODE},
     dialer::ClusterId,
     nodes::Node,
-    own_connection::judge_reply,
     reasons::{Reason, Reasons},
+    refusal::explain_answer,
 };
 
 /// A user's message is not sent with less time than this left. Its timeout would revoke a connection that all users
@@ -49,6 +51,46 @@ pub enum CallError {
     Unknown(String),
 }
 
+/// Why [`Client::request_chat`] has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RequestError {
+    /// The request has changed nothing, and another node would refuse it, too.
+    #[error(transparent)]
+    Refused(Failure),
+    #[error("the nodes are too old for this request: upgrade them")]
+    OldNodes,
+    /// No node has served the request, and it has changed nothing.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The request may have taken effect.
+    #[error("{0}")]
+    Unknown(String),
+}
+
+impl RequestError {
+    /// Returns why the nodes have refused the request.
+    pub fn cause(&self) -> Option<Cause> {
+        let Self::Refused(failure) = self else { return None };
+        Some(failure.cause)
+    }
+}
+
+impl From<RequestError> for CallError {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Refused(Failure {
+                cause: Cause::Declined(cause),
+                ..
+            }) => Self::Declined(cause),
+            RequestError::Refused(failure) => Self::Rejected(failure.line),
+            RequestError::OldNodes => Self::OldNodes,
+            RequestError::Unavailable(reasons) => Self::Unavailable(reasons),
+            RequestError::Unknown(reasons) => Self::Unknown(reasons),
+        }
+    }
+}
+
 /// A reader's position in the news, and the cluster in which it holds.
 #[derive(Debug, Default)]
 pub struct NewsCursor {
@@ -72,6 +114,18 @@ impl NewsCursor {
 }
 
 impl Client {
+    /// Makes a request, and adds its cost to `cost`. `pick` takes the expected kind of response.
+    pub async fn request_chat<T>(
+        &self,
+        request: Request,
+        until: Instant,
+        cost: &mut u64,
+        pick: impl FnOnce(Response) -> Option<T>,
+    ) -> Result<T, RequestError> {
+        let (response, _) = self.inner.call(request, None, until, cost).await?;
+        pick(response).ok_or_else(wrong_reply)
+    }
+
     /// Makes a call other than [`Call::Send`], and adds its cost to `cost`. `pick` takes the expected kind of reply.
     pub async fn call<T>(
         &self,
@@ -80,8 +134,9 @@ impl Client {
         cost: &mut u64,
         pick: fn(Reply) -> Option<T>,
     ) -> Result<T, CallError> {
-        let (reply, _) = self.inner.call_for_reply(call, None, until, cost).await?;
-        pick(reply).ok_or_else(wrong_reply)
+        Ok(self
+            .request_chat(call.into(), until, cost, |response| pick(response.reply()?))
+            .await?)
     }
 
     /// Stores a person's message, and adds the call's cost to `cost`.
@@ -91,23 +146,31 @@ impl Client {
         until: Instant,
         cost: &mut u64,
     ) -> Result<Result<Published, PublishError>, CallError> {
-        if message.body.len() > LARGEST_BODY_BYTES {
-            return Ok(Err(PublishError::TooLarge {
-                max_bytes: LARGEST_BODY_BYTES as u64,
-            }));
-        }
         let id = message.id.clone();
-        let judge = |reply, may_be_stored| match reply {
-            // The search for an earlier copy has met a damaged log, which another node need not have.
-            Reply::Line(line) if line.starts_with("ERR cannot_read") => self.inner.judge_failure(&line),
-            Reply::Line(line) => self.inner.judge_attempt(&id, None, &line, may_be_stored).map(Ok),
-            _ => Outcome::Done(Err(wrong_reply())),
+        let failure = match self
+            .request_chat(Call::Send(message).into(), until, cost, Response::stored)
+            .await
+        {
+            Ok(stored) => {
+                return Ok(Ok(Published {
+                    line: stored.line(&id),
+                    id,
+                    offset: stored.offset,
+                    logical_time: stored.logical_time,
+                    duplicate: stored.duplicate,
+                }));
+            }
+            Err(RequestError::Refused(failure)) => failure,
+            Err(error) => return Err(error.into()),
         };
-        Ok(self
-            .inner
-            .call(Call::Send(message), None, until, cost, judge)
-            .await?
-            .0)
+        Ok(Err(match failure.cause {
+            Cause::IdConflict => PublishError::IdConflict { id },
+            Cause::IdExpired => PublishError::IdExpired { id },
+            Cause::TooLarge { max_bytes } => PublishError::TooLarge { max_bytes },
+            Cause::TooManyTopics { max } => PublishError::TooManyTopics { max },
+            Cause::Declined(_) | Cause::Unauthorized => return Err(RequestError::Refused(failure).into()),
+            _ => PublishError::Rejected(explain_answer(&failure.line)),
+        }))
     }
 
     /// Waits up to a second for the changes after `cursor`, and moves the cursor. The first call only sets it. The
@@ -123,11 +186,11 @@ impl Client {
             let until = Instant::now() + self.inner.options.read_timeout;
             match self
                 .inner
-                .call_for_reply(Call::News { after, with_rows }, first, until, &mut 0)
+                .call(Call::News { after, with_rows }.into(), first, until, &mut 0)
                 .await?
             {
-                (Reply::News(changes), cluster) => Ok((changes, cluster)),
-                _ => Err(wrong_reply()),
+                (Response::Reply(Reply::News(changes)), cluster) => Ok((changes, cluster)),
+                _ => Err(CallError::from(wrong_reply())),
             }
         };
         let (after, with_rows) = (cursor.place.as_ref().map(|(at, _)| *at), wants_rows());
@@ -166,12 +229,56 @@ pub(crate) fn is_plain(message: &NewMessage) -> bool {
         && people_of(&message.topic).is_some()
 }
 
-fn is_users_message(call: &Call) -> bool {
-    matches!(call, Call::Send(message) if message.user.is_some())
+fn wrong_reply() -> RequestError {
+    RequestError::Unknown("the node has answered with another kind of reply".to_owned())
 }
 
-fn wrong_reply() -> CallError {
-    CallError::Unknown("the node has answered with another kind of reply".to_owned())
+/// Refuses what no node would accept.
+fn check(request: &Request) -> Result<(), Failure> {
+    let body_bytes = match request {
+        Request::Call(Call::Send(message)) => message.body.len(),
+        Request::Amend(Amendment {
+            action: Action::Edit(data),
+            ..
+        }) => data.as_bytes().len(),
+        _ => 0,
+    };
+    if body_bytes > LARGEST_BODY_BYTES {
+        return Err(Failure {
+            cause: Cause::TooLarge {
+                max_bytes: LARGEST_BODY_BYTES as u64,
+            },
+            line: LineError::TooLarge {
+                max_bytes: LARGEST_BODY_BYTES,
+            }
+            .to_string(),
+        });
+    }
+    request.check().map_err(|error| Failure {
+        cause: Cause::Refused,
+        line: error.to_string(),
+    })
+}
+
+/// Decides what a node's refusal means. `is_open` says that an earlier attempt may have taken effect.
+fn judge<T>(request: &Request, failure: Failure, is_open: bool) -> Outcome<Result<T, RequestError>> {
+    let not_done = |reason| Outcome::NotDone { reason, hint: None };
+    match failure.cause {
+        Cause::Unavailable | Cause::Revoked => not_done(Reason::from_error_line(&failure.line)),
+        Cause::Unsupported => not_done(Reason::Said(OLD_NODE.to_owned())),
+        Cause::Unconfirmed => Outcome::Unknown {
+            reason: Reason::from_error_line(&failure.line),
+        },
+        // A gateway answers `NeedsTopic` by calling again. After any other cause, the earlier attempt stays open.
+        Cause::Declined(Declined::NeedsTopic) | Cause::IdConflict => {
+            Outcome::Done(Err(RequestError::Refused(failure)))
+        }
+        Cause::Declined(cause) if is_open => Outcome::Done(Err(RequestError::Unknown(cause.to_string()))),
+        _ if is_open && request.stored_id().is_some() => {
+            Outcome::Done(Err(RequestError::Unknown(failure.line)))
+        }
+        _ => Outcome::Done(Err(RequestError::Refused(failure))),
+    }
 }
 
 impl Inner {
@@ -181,34 +288,15 @@ impl Inner {
         self.nodes.get(at).calls.get()?.probe().then_some(at)
     }
 
-    async fn call_for_reply(
+    /// Tries one node after the other until `until`, beginning with `first` or the leader.
+    async fn call(
         &self,
-        call: Call,
+        call: Request,
         first: Option<usize>,
         until: Instant,
         cost: &mut u64,
-    ) -> Result<(Reply, Option<ClusterId>), CallError> {
-        let judge = |reply, _| match reply {
-            Reply::Line(line) if judge_reply(&line, |_| None::<()>).is_err() => {
-                Outcome::Done(Err(CallError::Rejected(line)))
-            }
-            Reply::Line(line) => self.judge_failure(&line),
-            reply => Outcome::Done(Ok(reply)),
-        };
-        self.call(call, first, until, cost, judge).await
-    }
-
-    /// Tries one node after the other until `until`, beginning with `first` or the leader. `judge` also learns whether an earlier attempt may have taken effect.
-    async fn call<T>(
-        &self,
-        call: Call,
-        first: Option<usize>,
-        until: Instant,
-        cost: &mut u64,
-        judge: impl Fn(Reply, bool) -> Outcome<Result<T, CallError>>,
-    ) -> Result<(T, Option<ClusterId>), CallError> {
-        call.check()
-            .map_err(|error| CallError::Rejected(error.to_string()))?;
+    ) -> Result<(Response, Option<ClusterId>), RequestError> {
+        check(&call).map_err(RequestError::Refused)?;
         let (call, mut backoff, mut reasons) = (Arc::new(call), self.backoff(), Reasons::default());
         let (mut node, mut attempts) = (
             self.nodes
@@ -216,28 +304,23 @@ impl Inner {
             0,
         );
         let (mut is_open, mut has_old, mut has_new) = (false, false, false);
-        let needed = if is_users_message(&call) {
+        let needed = if call.allowance().is_some() {
             MIN_SEND_TIME
         } else {
             Duration::ZERO
         };
         while Instant::now() + needed < until {
-            let mut cluster = None;
             let outcome = match self.call_node(node, &call, until, cost).await {
-                // A gateway answers `NeedsTopic` by calling again. After any other cause, the earlier attempt stays open.
-                Outcome::Done((Reply::Declined(cause), _)) if is_open && cause != Declined::NeedsTopic => {
-                    return Err(CallError::Unknown(cause.to_string()));
+                Outcome::Done((Response::Failed(failure), _)) => {
+                    has_new |= failure.cause != Cause::Unsupported;
+                    judge(&call, failure, is_open)
                 }
-                Outcome::Done((Reply::Declined(cause), _)) => return Err(CallError::Declined(cause)),
-                Outcome::Done((reply, of)) => {
-                    (cluster, has_new) = (of, true);
-                    judge(reply, is_open)
-                }
+                Outcome::Done(answered) => return Ok(answered),
                 Outcome::NotDone { reason, hint } => Outcome::NotDone { reason, hint },
                 Outcome::Unknown { reason } => Outcome::Unknown { reason },
             };
             match outcome {
-                Outcome::Done(result) => return Ok((result?, cluster)),
+                Outcome::Done(result) => return result,
                 Outcome::NotDone {
                     reason: Reason::Said(text),
                     ..
@@ -254,11 +337,17 @@ impl Inner {
                 }
             }
             if let Some(denial) = reasons.denial(self.nodes.count()) {
-                return Err(CallError::Rejected(denial));
+                return Err(RequestError::Refused(Failure {
+                    cause: Cause::Unauthorized,
+                    line: denial,
+                }));
             }
             // Old nodes accept a plain direct message as a publish, so stop looking for an upgraded node.
-            if has_old && !is_open && matches!(&*call, Call::Send(message) if is_plain(message)) {
-                return Err(CallError::OldNodes);
+            if has_old
+                && !is_open
+                && matches!(&*call, Request::Call(Call::Send(message)) if is_plain(message))
+            {
+                return Err(RequestError::OldNodes);
             }
             let failed = node;
             (node, attempts) = (self.next_node_after(failed), attempts + 1);
@@ -267,26 +356,26 @@ impl Inner {
             }
             if attempts % self.nodes.count() == 0 {
                 if has_old && !is_open && !has_new {
-                    return Err(CallError::OldNodes);
+                    return Err(RequestError::OldNodes);
                 }
                 sleep_until(until.min(Instant::now() + backoff.next())).await;
             }
         }
         let reasons = self.format_reasons(&reasons);
         Err(if is_open {
-            CallError::Unknown(reasons)
+            RequestError::Unknown(reasons)
         } else {
-            CallError::Unavailable(reasons)
+            RequestError::Unavailable(reasons)
         })
     }
 
     async fn call_node(
         &self,
         at: usize,
-        call: &Arc<Call>,
+        call: &Arc<Request>,
         until: Instant,
         cost: &mut u64,
-    ) -> Outcome<(Reply, Option<ClusterId>)> {
+    ) -> Outcome<(Response, Option<ClusterId>)> {
         if call.is_change()
             && let Err(reason) = self.revoke_lost(at, until).await
         {
@@ -304,7 +393,7 @@ impl Inner {
                     // Subscriptions get their records soonest from the leader, too.
                     self.set_preferred_node(leader);
                 }
-                Outcome::Done((answer.reply, cluster))
+                Outcome::Done((answer.response, cluster))
             }
             Ok(Err(failure)) => failure.into(),
             Err(_) if attempt.take() => Outcome::NotDone {
@@ -314,7 +403,7 @@ impl Inner {
             Err(_) => {
                 // One caller's short deadline must not break the connection for the others. But a user's next message must
                 // not overtake this one.
-                if attempt_end < until || is_users_message(call) {
+                if attempt_end < until || call.allowance().is_some() {
                     self.dialer
                         .lost
                         .mark_lost(link.note_timeout().filter(|_| call.is_change()));

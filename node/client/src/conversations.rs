@@ -8,10 +8,11 @@ use wiber_protocol::{
     chat::{
         calls::{Call, Declined, NewMessage, Position, Reply},
         conversation::{ConversationPage, HEADER_SENDER, Mark, check_person, people_of, topic_of},
+        data::Data,
         list_lines::{ConversationCommand, ConversationQuery, ConversationReply},
         rooms::check_room,
     },
-    line::LineError,
+    line::{LineError, check_topic},
 };
 
 use crate::{
@@ -45,23 +46,26 @@ impl DirectMessage {
     /// Creates a message. It is stored as `<from>: <text>` with the header `sender`. The prefix shows the sender even
     /// to a reader that gets no headers. Fails if a name is empty or too long, or if the text is only white space.
     pub fn new(from: &str, to: &str, text: &str) -> Result<Self, LineError> {
-        Self::with_topic(from, topic_of(from, to)?, text)
+        Self::with_data(from, &topic_of(from, to)?, text)
     }
 
     /// Creates a message of a participant in a room.
     pub fn in_room(from: &str, room: &str, text: &str) -> Result<Self, LineError> {
-        check_room(room).and(check_person(from))?;
-        Self::with_topic(from, room.to_owned(), text)
+        check_room(room)?;
+        Self::with_data(from, room, text)
     }
 
-    fn with_topic(from: &str, topic: String, text: &str) -> Result<Self, LineError> {
-        if text.trim().is_empty() {
+    /// Creates a message with a text, a JSON value or bytes. `channel` is a room, or the topic of a conversation of `from`.
+    pub fn with_data(from: &str, channel: &str, data: impl Into<Data>) -> Result<Self, LineError> {
+        check_topic(channel).and(check_person(from))?;
+        let data = data.into();
+        if matches!(&data, Data::Text(text) if text.trim().is_empty()) {
             return Err(LineError::Usage("the message is empty"));
         }
         let message = NewMessage {
-            topic,
+            topic: channel.to_owned(),
             person: from.to_owned(),
-            body: format!("{from}: {text}").into(),
+            body: data.body_from_backend(from),
             ..NewMessage::default()
         };
         Ok(Self {

@@ -40,9 +40,11 @@
 
 #![warn(missing_docs)]
 
+mod amendments;
 mod attempts;
 mod backoff;
 mod batch;
+mod call_compat;
 mod call_link;
 #[doc(hidden)]
 pub mod calls;
@@ -108,7 +110,10 @@ pub use wiber_protocol::{
     chat::{
         calls::Declined,
         conversation::{Conversation, ConversationPage, LastMessage},
+        data::Data,
         list_lines::ConversationQuery,
+        message::{Message as ChatMessage, MessagePage, Reaction},
+        requests::{Amendment, MessagesQuery, Stored, Window},
         rooms::{Grant, History, ListedRoom, Participant, ParticipantPage, Right, RightSet, RoomPage},
     },
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},

@@ -53,7 +53,7 @@ pub enum Refusal {
     NoQueue,
     /// The cluster cannot tell whether a message with [`crate::DirectMessage::seen`] is a repeat. This call stored nothing.
     #[error(
-        "`seen` is past the end, or the messages after it are deleted or too many to search; read the conversation, and \
+        "`seen` is past the end, or messages after it are deleted; read the conversation, and \
          send the message with its newest offset if it is missing"
     )]
     UnknownSeen,

@@ -4,6 +4,7 @@ use tokio::time::Instant;
 use wiber_protocol::{
     chat::{
         calls::{Call, Declined, Reply},
+        requests::{Request, Response},
         rooms::{Grant, Participant, ParticipantPage, RoomPage},
     },
     line::LineError,
@@ -35,17 +36,32 @@ impl Client {
         call: Call,
         pick: fn(Reply) -> Option<T>,
     ) -> Result<T, RoomError> {
-        call.check().map_err(RoomError::Invalid)?;
-        let time = if call.is_change() {
+        self.request_as_backend(
+            call.into(),
+            |response| pick(response.reply()?),
+            Declined::NeedsFormat,
+        )
+        .await
+    }
+
+    /// `too_old` is the refusal if the nodes lack the request.
+    pub(crate) async fn request_as_backend<T>(
+        &self,
+        request: Request,
+        pick: impl FnOnce(Response) -> Option<T>,
+        too_old: Declined,
+    ) -> Result<T, RoomError> {
+        request.check().map_err(RoomError::Invalid)?;
+        let time = if request.is_change() {
             DEFAULT_PUBLISH_DEADLINE
         } else {
             self.inner.options.read_timeout
         };
-        let result = Box::pin(self.call(call, Instant::now() + time, &mut 0, pick)).await;
-        result.map_err(|error| match error {
+        let result = Box::pin(self.request_chat(request, Instant::now() + time, &mut 0, pick)).await;
+        result.map_err(|error| match error.into() {
             CallError::Declined(cause @ Declined::Overloaded) => RoomError::Unconfirmed(cause.to_string()),
             CallError::Declined(cause) => RoomError::Declined(cause),
-            CallError::OldNodes => RoomError::Declined(Declined::NeedsFormat),
+            CallError::OldNodes => RoomError::Declined(too_old),
             CallError::Rejected(line) => RoomError::Rejected(line),
             CallError::Unavailable(reasons) | CallError::Unknown(reasons) => RoomError::Unconfirmed(reasons),
         })

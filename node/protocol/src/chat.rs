@@ -3,8 +3,11 @@
 pub mod call_lines;
 pub mod calls;
 pub mod conversation;
+pub mod data;
 mod grant;
 pub mod list_lines;
+pub mod message;
 pub mod op;
 pub mod people;
+pub mod requests;
 pub mod rooms;

@@ -59,6 +59,10 @@ impl Reader {
         Self { buf }
     }
 
+    pub(crate) fn starts_with(&self, prefix: &[u8]) -> bool {
+        self.buf.starts_with(prefix)
+    }
+
     pub fn remaining(&self) -> usize {
         self.buf.len()
     }

@@ -26,6 +26,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 pub use crate::chat::op::HISTORY_FORMAT;
 use crate::{
+    chat::op::OffsetRuns,
     codec::{Compact, DecodeError, Reader, Wire},
     entry::{Entry, EntryKind},
     put,
@@ -48,6 +49,7 @@ const TAG_GAP: u8 = 20;
 const TAG_COMPACT: u8 = 21;
 const TAG_SPLIT: u8 = 22;
 const TAG_FORGET_DELETED: u8 = 23;
+const TAG_DELETE_ORPHANS: u8 = 24;
 
 /// The default of `limits.max_ended_jobs`.
 pub const DEFAULT_MAX_ENDED_JOBS: u64 = 5_000_000;
@@ -140,6 +142,21 @@ pub enum Upkeep {
     Split(Vec<SpanSplit>),
     /// Forgets the topics that are deleted by now, because a member is short of memory. Needs format 8.
     ForgetDeleted,
+    /// Deletes the edits and reactions of messages that are gone. Needs format 8.
+    DeleteOrphans(Vec<OrphanStep>),
+}
+
+/// One step of deleting a topic's *orphans*: the edits and reactions whose targets are gone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OrphanStep {
+    pub topic: Arc<str>,
+    /// The log entry that created the topic.
+    pub created_index: u64,
+    /// The log entry that began the round of this step.
+    pub round: u64,
+    pub offsets: OffsetRuns,
+    /// After this step, the round has no orphan left whose target is below this offset.
+    pub done_below: u64,
 }
 
 /// How to split the oldest span of a topic. A span describes records with consecutive offsets.
@@ -221,6 +238,7 @@ impl ClusterLimits {
 crate::wire! { Compact: struct ClusterLimits { topics, tracked_records, delayed_records } }
 crate::wire! { Compact: struct Policy { max_age_ms, max_bytes, max_message_bytes } }
 crate::wire! { Compact:
+    struct OrphanStep { topic, created_index, round, offsets, done_below }
     struct SpanSplit { topic, created_index, parts }
     struct SpanPart { first, count, bytes, clock_ms, address }
 }
@@ -248,6 +266,7 @@ impl Upkeep {
             Self::Compact(topics) => put!(&mut out, TAG_COMPACT, topics),
             Self::Split(splits) => put!(&mut out, TAG_SPLIT, splits),
             Self::ForgetDeleted => out.put_u8(TAG_FORGET_DELETED),
+            Self::DeleteOrphans(steps) => put!(&mut out, TAG_DELETE_ORPHANS, steps),
         }
         out.freeze()
     }
@@ -272,6 +291,7 @@ impl Upkeep {
             TAG_COMPACT => Self::Compact(reader.get("topics")?),
             TAG_SPLIT => Self::Split(reader.get("splits")?),
             TAG_FORGET_DELETED => Self::ForgetDeleted,
+            TAG_DELETE_ORPHANS => Self::DeleteOrphans(reader.get("orphans")?),
             TAG_CUT => Self::Cut {
                 last_index: reader.varint("cut index")?,
             },
@@ -285,7 +305,10 @@ impl Upkeep {
     pub fn log_format(payload: &[u8]) -> u32 {
         match payload {
             [TAG_LATER_FORMAT, format, ..] => NEWEST_LOG_FORMAT.min((*format).into()),
-            [TAG_COMPACT | TAG_SPLIT | TAG_FORGET_DELETED, ..] => HISTORY_FORMAT,
+            [
+                TAG_COMPACT | TAG_SPLIT | TAG_FORGET_DELETED | TAG_DELETE_ORPHANS,
+                ..,
+            ] => HISTORY_FORMAT,
             [TAG_MAX_ENDED_JOBS | TAG_GAP, ..] => 5,
             [TAG_POLICY | TAG_SEAL | TAG_CANCEL_ERASE, ..] => 4,
             [TAG_FORMAT_3 | TAG_ERASE, ..] => 3,

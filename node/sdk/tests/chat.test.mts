@@ -2,10 +2,16 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { readFileSync } from "node:fs";
 import { after, before, describe, test } from "node:test";
 import { Chat, Conflict, conversation, type MessageJob, NotPermitted, Queue, UnknownSeen, Worker } from "wiber";
 import { type TemporaryCluster, temporaryCluster } from "wiber/testing";
 import { isOlder, until } from "./support.mjs";
+
+interface Examples {
+  sent: unknown[];
+  stored: { body: string; sender: string; type?: string; encoding?: "base64"; data: unknown }[];
+}
 
 const chat = new Chat();
 const isRecent = (time?: Date) => Math.abs(Number(time) - Date.now()) < 120_000;
@@ -39,6 +45,50 @@ describe("a chat", { skip: isOlder }, () => {
     assert.deepEqual(await chat.history(topic, { before: 4, limit: 2 }), messages.slice(1, 3));
     assert.deepEqual(await chat.history(topic, { before: 1 }), []);
     assert(isRecent(messages[0]?.time));
+  });
+
+  test("the shared examples read as they were sent", async () => {
+    const examples: Examples = JSON.parse(readFileSync(new URL("../tests/messages.json", import.meta.url), "utf8"));
+    await chat.addParticipant("examples", "ada");
+    const checkNewest = async (data: unknown) => {
+      const [record] = await chat.history("examples", { limit: 1 });
+      const [message] = (await chat.messages("examples", { limit: 1 })).messages;
+      const row = await chat.conversation("examples", "ada");
+      assert.deepEqual([record?.data, message?.data, row?.last?.data], [data, data, data]);
+    };
+    for (const data of examples.sent) {
+      await chat.send("examples", "ada", data);
+      await checkNewest(data);
+      await chat.edit("examples", (await chat.send("examples", "ada", "first")).offset, data);
+      await checkNewest(data);
+    }
+    for (const { body, sender, type = "application/octet-stream", encoding, data } of examples.stored) {
+      await cluster.client.publish("examples", Buffer.from(body, encoding), {
+        headers: { sender, "content-type": type },
+      });
+      await checkNewest(encoding ? Buffer.from(body, encoding) : data);
+    }
+  });
+
+  test("a page has the newest data and the reactions", async () => {
+    const topic = conversation("Ada L", "zoë");
+    for (const id of ["one", "two", "three"]) await chat.send(topic, "Ada L", id, { id });
+    for (const duplicate of [false, true])
+      assert.deepEqual(await chat.edit(topic, 2, { n: 2 }, { id: "e" }), { offset: 4, duplicate });
+    for (const offset of [5, null])
+      assert.deepEqual(await chat.react(topic, 2, "zoë", "👍"), { offset, duplicate: false });
+    for (const on of [true, false]) await chat.react(topic, 2, "Ada L", "👍", { on });
+
+    const { messages, epoch, ...page } = await chat.messages(topic, { user: "zoë", around: 2, limit: 1 });
+    assert.deepEqual(page, { moreBefore: true, moreAfter: true, offset: 7 });
+    assert.deepEqual(
+      messages.map((of) => [of.id, of.user, of.data, of.reactions, isRecent(of.edited ?? undefined)]),
+      [["two", "Ada L", { n: 2 }, [{ key: "👍", count: 1, mine: true }], true]],
+    );
+    const [edit] = await chat.history(topic, { before: 5, limit: 1 });
+    assert.deepEqual([edit?.event, edit?.target], ["edited", 2]);
+    await assert.rejects(chat.edit(topic, 2, "mine", { user: "zoë", epoch }), NotPermitted);
+    await assert.rejects(chat.edit(topic, 2, "late", { epoch: "other" }), UnknownSeen);
   });
 
   test("a list has conversations and rooms with their markers", async () => {

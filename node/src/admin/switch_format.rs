@@ -40,7 +40,7 @@ async fn switch(controls: &Controls, headers: &HeaderMap, body: Body) -> Result<
     let switched = controls.switch_format(log_format).await;
     let (before, now) = switched.map_err(|error| match error {
         SwitchError::NotLeading => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
-        SwitchError::OldGateway(_) => (StatusCode::CONFLICT, error.to_string()),
+        SwitchError::OldGateway(..) => (StatusCode::CONFLICT, error.to_string()),
         SwitchError::Blocked(_) => {
             let reason = format!("not every member is known to read log format {log_format}: {error}");
             (StatusCode::CONFLICT, reason)

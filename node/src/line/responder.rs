@@ -74,7 +74,7 @@ pub(super) enum PendingReply {
     Pull(Box<(BegunPull, u64)>),
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
-    Call(Box<wiber_protocol::chat::calls::Call>),
+    Call(Box<wiber_protocol::chat::requests::Request>),
     Refusing(Refusing),
     Position(Box<PositionCommand>),
     Jobs(Box<JobsCommand>),

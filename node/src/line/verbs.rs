@@ -4,7 +4,7 @@
 //! option therefore has a separate type. [`Request`] combines [`Command`] and these types for the node.
 
 use wiber_protocol::{
-    chat::{call_lines, calls::Call, list_lines::ConversationCommand, people::PeopleCommand},
+    chat::{call_lines, list_lines::ConversationCommand, people::PeopleCommand, requests},
     gateway::Refusing,
     line::{
         Command, CommandError, ConnectionCommand, JobRequest, JobWrite, JobsCommand, KeySubscribeCommand,
@@ -31,7 +31,8 @@ pub(super) enum Request<'a> {
     Schedule(Box<ScheduleCommand>),
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
-    Call(Box<Call>),
+    /// A call, or the line that says what is wrong with it.
+    Call(Result<Box<requests::Request>, String>),
     Refusing(Refusing),
     Position(PositionCommand),
     Calls,
@@ -56,8 +57,8 @@ pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, CommandError> {
         "SCHEDULE" | "SCHEDULES" => wrap(ScheduleCommand::parse(line), Request::Schedule),
         "CONVERSATIONS" | "MARK" => wrap(ConversationCommand::parse(line), Request::Conversation),
         "NEWS" | "REMOVE" | "REMOVED" | "RELAY" => wrap(PeopleCommand::parse(line), Request::People),
-        "SEND" | "ROOM" | "ROOMS" | "BLOCK" | "UNBLOCK" | "DELETE" | "ERASE" => {
-            wrap(Some(call_lines::parse(line)), Request::Call)
+        "SEND" | "ROOM" | "ROOMS" | "BLOCK" | "UNBLOCK" | "DELETE" | "ERASE" | "CALL" => {
+            Some(Ok(Request::Call(call_lines::parse_request(line).map(Box::new))))
         }
         "REFUSING" => wrap(Refusing::parse(line), Request::Refusing),
         "POSITION" | "PROGRESS" => wrap(PositionCommand::parse(line), Request::Position),

@@ -101,6 +101,7 @@ pub use read::{
     matching::{MAX_CANDIDATES, MatchedEntry, MatchingLookup},
     selection::{Query, Selection, Start, max_selection_steps},
     survey::{LiveWeight, LogUsage, PlacedRecords, UsageSurvey},
+    unread::Unread,
 };
 pub use restores::Restores;
 pub use revocations::Revocations;
@@ -113,7 +114,7 @@ pub use streams::{
 };
 pub use sweeps::Sweeps;
 pub use table::{DeliveryTerms, KeyOffsets, Row, RowTable};
-pub use topic::{ListedTopic, SegmentRange, Span, SpanSteps, Topic};
+pub use topic::{ListedTopic, NewestEdit, OrphanRound, SegmentRange, Span, SpanSteps, Topic};
 pub use topics::{DELETED_TOPIC_TTL_MS, Topics, is_hidden};
 pub use upkeep::UpkeepState;
 
@@ -160,6 +161,8 @@ pub struct Applied {
     /// The read markers that people have moved.
     pub markers: Vec<News>,
     pub rooms: Vec<RoomEvent>,
+    /// The conversations and rooms that have lost records, with their newest offsets.
+    pub shrunk_chats: Vec<(Arc<str>, u64)>,
     /// The topics that have become queues.
     pub queues: Vec<Arc<str>>,
 }
@@ -272,6 +275,7 @@ impl State {
             Change::Upkeep(Upkeep::ForgetDeleted) if self.format.at_least(HISTORY_FORMAT) => {
                 self.upkeep.forget_until_ms = Some(self.clock_ms);
             }
+            Change::Upkeep(Upkeep::DeleteOrphans(steps)) => self.delete_orphans(steps, &mut applied.trimmed),
             Change::Upkeep(step) => {
                 self.upkeep
                     .apply(step, log_id.index, entry_bytes, &mut self.topics, &mut self.index);
@@ -289,6 +293,7 @@ impl State {
             }
         }
         self.continue_entry();
+        applied.shrunk_chats = self.take_shrunk_chats();
         applied
     }
 

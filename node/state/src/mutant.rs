@@ -298,6 +298,22 @@ mutants! {
     RecoveryIgnoresErasure,
     /// A gateway delivers the notice of an erasure like any other, so the device keeps the other erased messages.
     SubscriberIgnoresErasure,
+    /// Reads return the edits and reactions of a message that is gone.
+    OrphansShown,
+    /// The edits and reactions of messages that were purged or have expired are never deleted.
+    TrimLeavesOrphans,
+    /// An edit or a reaction is stored although its message is gone.
+    AmendmentOutlivesTarget,
+    /// A reaction is stored although its sender has written since the node checked it.
+    OutdatedReactionStored,
+    /// A topic's saved form omits that it has edits or reactions.
+    AmendmentsNotSaved,
+    /// A merge of locators keeps a person's oldest reaction with a key, instead of the newest.
+    MergeKeepsOldReaction,
+    /// A person gets the edits and reactions of messages from before they joined.
+    HiddenAmendmentShown,
+    /// A count of unread messages is an estimate where the state's ranges cannot tell.
+    UnreadEstimated,
     /// A late repeat of an erased message is stored, because the search finds neither the message nor a notice of it.
     RepeatRevivesErased,
     /// The job for a message is stored wherever its queue's position is.

@@ -8,6 +8,7 @@ pub(crate) mod listing;
 pub(crate) mod matching;
 pub(crate) mod selection;
 pub(crate) mod survey;
+pub(crate) mod unread;
 
 use std::sync::Arc;
 

@@ -6,6 +6,7 @@
 //!
 //! Rows and spans stay the same when log cleaning copies a record, so cleaning cannot affect any decision.
 
+mod amendments;
 mod arrival;
 mod change;
 mod chat;
@@ -23,16 +24,17 @@ use std::{collections::VecDeque, ops::Range};
 
 use wiber_protocol::settings::TopicPolicy;
 
+use self::{amendments::Amendments, chat::Participants, lookup::CopiedRun};
+pub use self::{
+    amendments::{NewestEdit, OrphanRound},
+    lookup::{ListedTopic, SegmentRange},
+    spans::{Span, SpanSteps},
+};
 pub(super) use self::{
     arrival::Arrival,
     ends::{DeletionCause, DeletionCounts},
     form::EncodingBaseline,
     purge::{Keys, Purge, WorkBudget},
-};
-use self::{chat::Participants, lookup::CopiedRun};
-pub use self::{
-    lookup::{ListedTopic, SegmentRange},
-    spans::{Span, SpanSteps},
 };
 use super::{RowTable, extent::Run};
 use crate::{Invariant, invariant::CheckResult};
@@ -68,6 +70,8 @@ pub struct Topic {
     runs: Vec<Run>,
     /// The two people of a conversation, from its first change in log format 7 on.
     participants: Option<Box<Participants>>,
+    /// Set while the topic may have edits or reactions, from log format 8 on.
+    amendments: Option<Box<Amendments>>,
     rare: Option<Box<RareFields>>,
     has_settings: bool,
     /// Whether the topic has the form of log format 8: it does not list where its old records lie, and merges its spans.
@@ -298,6 +302,7 @@ impl Topic {
         };
         Invariant::Spans.require(holds && has_its_form, &[name])?;
         Invariant::Markers.require(self.has_consistent_participants(), &[name])?;
+        Invariant::Rooms.require(self.has_consistent_amendments(), &[name])?;
         Invariant::Table.require(self.table().is_none_or(RowTable::is_consistent), &[name])
     }
 }

@@ -55,6 +55,8 @@ pub struct Topics {
     losses: BTreeMap<Arc<str>, Vec<u64>>,
     /// Like `losses`, for records that were deleted because consumers are done with them.
     pub(crate) consumed: Vec<(Arc<str>, Vec<u64>)>,
+    /// The topics that have lost records other than orphans and ended jobs, until the current entry reports them.
+    pub(crate) shrunk: Vec<Arc<str>>,
     /// The discarded tables of purged or deleted topics, until [`Self::take_garbage`] takes them.
     garbage: Vec<RowTable>,
     pub(crate) trims: RecentTrims,
@@ -129,6 +131,12 @@ impl Topics {
         merged
             .take_while(move |(deleter, _)| has_retention || *deleter == Deleter::OwnLimits)
             .map(|(_, name)| name)
+    }
+
+    /// Returns the topics after the named one that [may have orphans](Topic::may_have_orphans), sorted.
+    pub fn orphaned_after(&self, name: &str) -> impl Iterator<Item = &Arc<str>> {
+        let later = (self.summary.orphaned).range((Bound::Excluded(((), name.into())), Bound::Unbounded));
+        later.map(|((), name)| name)
     }
 
     /// Returns whether the oldest span of any topic without settings is merged.
@@ -214,6 +222,7 @@ impl Topics {
                 &of.people,
                 &of.retained,
                 &of.merged,
+                &of.orphaned,
             )
         });
         Invariant::Totals.require(own == other, &[])

@@ -83,7 +83,11 @@ impl UpkeepState {
             Upkeep::Compact(names) => self.compact(names, topics),
             Upkeep::Split(splits) => self.split(splits, topics),
             // These steps concern other parts of the state, so `State::begin_entry` applies them.
-            Upkeep::Limits(_) | Upkeep::Format(..) | Upkeep::Gap(_) | Upkeep::ForgetDeleted => {}
+            Upkeep::Limits(_)
+            | Upkeep::Format(..)
+            | Upkeep::Gap(_)
+            | Upkeep::ForgetDeleted
+            | Upkeep::DeleteOrphans(_) => {}
         }
     }
 

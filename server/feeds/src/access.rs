@@ -5,7 +5,10 @@
 
 use parking_lot::Mutex;
 use wiber_client::RecordDetails;
-use wiber_protocol::chat::rooms::{Access, Right, RoomChange};
+use wiber_protocol::chat::{
+    message::Event,
+    rooms::{Access, Right, RoomChange},
+};
 #[cfg(feature = "mutants")]
 use wiber_state::mutant::{self, Mutant};
 
@@ -56,7 +59,7 @@ pub enum LostAccess {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Deliver,
-    /// The record is from before the person joined.
+    /// The record is from before the person joined, or is an edit or a reaction of such a message.
     Skip,
     /// The record is the notice of an erasure, which does not name all its messages. The client must subscribe again
     /// without it, and then cannot recover.
@@ -159,13 +162,16 @@ impl SubscriptionAccess {
         let is_erasure = is_erasure_notice(record);
         #[cfg(feature = "mutants")]
         let is_erasure = is_erasure && !mutant::is_broken(Mutant::SubscriberIgnoresErasure);
+        let amended = Event::of_line(record).and_then(Event::amended);
+        #[cfg(feature = "mutants")]
+        let amended = amended.filter(|_| !mutant::is_broken(Mutant::HiddenAmendmentShown));
         match *self.0.lock() {
             State::Opening(_) => Verdict::End(LostAccess::Unknown),
             State::Ended(cause) => Verdict::End(cause),
             State::Open { opened_index, .. } if opened_index < needed && news_index() < needed => {
                 Verdict::Wait(needed)
             }
-            State::Open { access, .. } if record.offset <= access.floor() => Verdict::Skip,
+            State::Open { access, .. } if amended.unwrap_or(record.offset) <= access.floor() => Verdict::Skip,
             // The node has judged the erasures up to its answer.
             State::Open {
                 opened_index,

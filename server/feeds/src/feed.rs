@@ -19,7 +19,10 @@ use std::{
 
 use parking_lot::{Mutex, MutexGuard};
 use wiber_client::{Restart, tails::TopicEnd};
-use wiber_protocol::{chat::op::HEADER_DELETED, line::OriginLine};
+use wiber_protocol::{
+    chat::{message, op::HEADER_DELETED},
+    line::OriginLine,
+};
 
 use super::event::{Record, is_erasure_notice};
 
@@ -35,6 +38,11 @@ pub(crate) enum EndReason {
     Restarted,
     /// The shared feed was dissolved, and each reader continues with its own subscription.
     Dissolved,
+}
+
+/// Returns the offset of the message with which a record is deleted: an amendment's target, or else its own.
+pub(crate) fn message_of(record: &Record) -> u64 {
+    (message::Event::of_line(record).and_then(message::Event::amended)).unwrap_or(record.offset)
 }
 
 impl EndReason {
@@ -139,13 +147,16 @@ impl State {
         self.deleted.push_back((notice_position, offset));
     }
 
-    /// Returns a position at or after a record, if the feed may have that record.
+    /// Returns a position at or after a record and its amendments, if the feed may have one of them.
     fn position_to_drop(&self, topic: &str, offset: u64) -> Option<u64> {
-        let is_not_later = |record: &Record| record.offset <= offset && record.topic == topic;
+        let ends_search = |record: &Record| {
+            record.topic == topic && (record.offset <= offset || message_of(record) == offset)
+        };
         let mut newest_first = self.records.iter().rev().enumerate();
         let (steps, (position, record)) =
-            newest_first.find(|(steps, (_, record))| *steps == MAX_SEARCH_STEPS || is_not_later(record))?;
-        (steps == MAX_SEARCH_STEPS || record.offset == offset).then_some(*position)
+            newest_first.find(|(steps, (_, record))| *steps == MAX_SEARCH_STEPS || ends_search(record))?;
+        (steps == MAX_SEARCH_STEPS || message_of(record) == offset || record.offset == offset)
+            .then_some(*position)
     }
 
     fn drop_through(&mut self, last: u64) {

@@ -44,7 +44,7 @@ pub use self::{
     event::{Encoding, Event, Notice, REWOUND, Record},
     news::{NewsEvent, follow_news},
     reader::Reader,
-    room_news::{RoomNews, RoomRows},
+    room_news::{NewsPage, RoomNews, RoomRows},
 };
 use self::{
     feed::{EndReason, Feed, TopicIncarnation},

@@ -2,20 +2,28 @@
 
 use std::{pin::pin, time::Duration};
 
+use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 use wiber_client::{
     Client,
     calls::{CallError, NewsCursor},
     witness::{Audit, AuditStep, Witness},
 };
-use wiber_protocol::chat::{calls::Changes, conversation::MAX_AT_ONCE};
+use wiber_protocol::chat::{
+    conversation::MAX_AT_ONCE,
+    requests::{Request, Response, UnreadQuery},
+};
+
+use crate::room_news::{Counted, NewsPage};
 
 /// The news of a gateway without users are batched for this long.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
+/// All news wait for the counts of a page, at most this long.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(1_500);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 pub enum NewsEvent {
-    Page(Changes),
+    Page(NewsPage),
     /// A request has failed, and is repeated.
     Failed(CallError),
     /// `true` if the news have become [stale](wiber_client::witness::STALE_AFTER), and `false` if they are current again.
@@ -24,12 +32,47 @@ pub enum NewsEvent {
     Rewound,
 }
 
+/// Has a node make the counts that `page` needs. Without an answer, the rows get estimates, which are never too low.
+async fn add_counts(
+    client: &Client,
+    page: &mut NewsPage,
+    uncounted: &(impl Fn(&NewsPage) -> Vec<UnreadQuery> + Sync),
+) {
+    let until = Instant::now() + COUNT_TIMEOUT;
+    // Users can begin to follow their news meanwhile.
+    while let queries = uncounted(page)
+        && !queries.is_empty()
+    {
+        let ask = async |query: &UnreadQuery| {
+            Box::pin(client.request_chat(Request::Unread(query.clone()), until, &mut 0, Response::unread))
+                .await
+        };
+        let answers = match try_join_all(queries.iter().map(&ask)).await {
+            Ok(answers) => answers,
+            Err(error) => return tracing::debug!("some news have too many unread messages: {error}"),
+        };
+        for (query, counts) in queries.into_iter().zip(answers) {
+            for ((person, read), unread) in query.markers.into_iter().zip(counts) {
+                page.counts.insert(
+                    (query.room.clone(), person),
+                    Counted {
+                        read,
+                        end: query.end,
+                        unread,
+                    },
+                );
+            }
+        }
+    }
+}
+
 /// Passes all events to `tell`, which must not block. The pages have the rows of lists while the gateway `has_users`.
-/// Never returns.
+/// `uncounted` is [`crate::RoomRows::uncounted`]. Never returns.
 pub async fn follow_news(
     client: &Client,
     witness: &Witness,
     has_users: impl Fn() -> bool + Sync,
+    uncounted: impl Fn(&NewsPage) -> Vec<UnreadQuery> + Sync,
     mut tell: impl FnMut(NewsEvent) + Send,
 ) {
     let (mut cursor, mut rewinds) = (NewsCursor::default(), witness.rewinds().count);
@@ -49,7 +92,9 @@ pub async fn follow_news(
                 if let Some(pause) = pause {
                     sleep(pause).await;
                 }
-                client.next_changes(&mut cursor, &has_users).await
+                let mut page = client.next_changes(&mut cursor, &has_users).await?.into();
+                add_counts(client, &mut page, &uncounted).await;
+                Ok(page)
             });
             loop {
                 tokio::select! {

@@ -2,17 +2,22 @@
 //!
 //! The gateway keeps the rows of the users who follow their news. It loads them once, and the events keep them current.
 
+mod counting;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
 use wiber_protocol::chat::{
-    calls::Changes,
     conversation::Conversation,
     people::{News, NewsKind},
+    requests::UnreadQuery,
     rooms::{Participation, Right, RoomChange, RoomEvent, RoomSummary},
 };
+
+pub(crate) use self::counting::Counted;
+pub use self::counting::NewsPage;
 
 /// In a larger room, people are not told when others join, leave or read. A room with more followers at one gateway also
 /// reports only the newest of the messages that arrive together.
@@ -31,13 +36,31 @@ pub struct RoomNews {
 pub struct RoomRows {
     /// The rooms in which each follower has a row. While the rows load, also those in which an event has removed the row.
     followers: BTreeMap<Arc<str>, Follower>,
-    rooms: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Participation>>,
+    rooms: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Row>>,
+}
+
+struct Row {
+    participation: Participation,
+    /// The count for the room's last summary.
+    counted: Option<Counted>,
 }
 
 #[derive(Default)]
 struct Follower {
     rooms: BTreeSet<Arc<str>>,
     is_loaded: bool,
+}
+
+impl Row {
+    fn is_listed(&self) -> bool {
+        self.participation.grant.allow.has(Right::Subscribe)
+    }
+
+    fn in_list(&self, room: &RoomSummary) -> Conversation {
+        let mut row = room.for_participant(&self.participation);
+        row.unread = self.counted.map_or(row.unread, |counted| counted.unread);
+        row
+    }
 }
 
 impl RoomRows {
@@ -94,18 +117,98 @@ impl RoomRows {
             follower.rooms.insert(room.clone());
         }
         match row {
-            Some(row) => drop(
-                self.rooms
-                    .entry(room.clone())
-                    .or_default()
-                    .insert(person.into(), row),
-            ),
+            Some(participation) => {
+                let rows = self.rooms.entry(room.clone()).or_default();
+                let counted = rows.get(person).and_then(|row| row.counted);
+                rows.insert(
+                    person.into(),
+                    Row {
+                        participation,
+                        counted,
+                    },
+                );
+            }
             None => self.remove_row(room, person),
         }
     }
 
+    /// Returns what a node must count before [`Self::apply`] can give exact rows for `page`.
+    pub fn uncounted(&self, page: &NewsPage) -> Vec<UnreadQuery> {
+        let shrunk = page.shrunk();
+        let mut changed: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+        for event in &page.events {
+            if let RoomChange::Joined { person, row } | RoomChange::Read { person, row } = &event.change
+                && self.followers.contains_key(person)
+            {
+                changed.entry(&event.topic).or_default().insert(person, row);
+            }
+        }
+        let queries = page.rooms.iter().map(|room| {
+            let known = self.rooms.get(&room.topic);
+            let changed = changed.remove(&room.topic).unwrap_or_default();
+            let unchanged = known
+                .into_iter()
+                .flatten()
+                .filter(|(person, _)| !changed.contains_key(person));
+            let rows = unchanged.map(|(person, row)| (person, &row.participation));
+            let needs_node = |(person, row): &(&Arc<str>, &Participation)| {
+                counting::count(room, row, None).is_none() && {
+                    let earlier = known
+                        .filter(|_| !shrunk.contains_key(&*room.topic))
+                        .and_then(|rows| rows.get(*person)?.counted);
+                    let new = page.counts.get(&(room.topic.clone(), (*person).clone())).copied();
+                    counting::count(room, row, new.or(earlier)).is_none()
+                }
+            };
+            let all = rows.chain(changed.iter().map(|(person, row)| (*person, *row)));
+            UnreadQuery {
+                room: room.topic.clone(),
+                end: room.high_watermark,
+                markers: all
+                    .filter(needs_node)
+                    .map(|(person, row)| (person.clone(), row.read))
+                    .collect(),
+            }
+        });
+        queries.filter(|query| !query.markers.is_empty()).collect()
+    }
+
+    /// Brings the counts of all rows up to the summaries of `page`.
+    fn count(&mut self, page: &NewsPage, shrunk: &BTreeMap<&str, u64>) {
+        for room in shrunk.keys() {
+            for row in self
+                .rooms
+                .get_mut(*room)
+                .into_iter()
+                .flat_map(BTreeMap::values_mut)
+            {
+                row.counted = None;
+            }
+        }
+        for ((room, person), counted) in &page.counts {
+            if let Some(row) = self.rooms.get_mut(room).and_then(|rows| rows.get_mut(person)) {
+                row.counted = Some(*counted);
+            }
+        }
+        for room in &page.rooms {
+            for row in self
+                .rooms
+                .get_mut(&room.topic)
+                .into_iter()
+                .flat_map(BTreeMap::values_mut)
+            {
+                let unread = counting::count(room, &row.participation, row.counted);
+                row.counted = unread.map(|unread| Counted {
+                    read: row.participation.read,
+                    end: room.high_watermark,
+                    unread,
+                });
+            }
+        }
+    }
+
     /// Takes a page of news, and calls `tell` with each follower and what they must learn.
-    pub fn apply(&mut self, page: &Changes, mut tell: impl FnMut(&str, RoomNews)) {
+    pub fn apply(&mut self, page: &NewsPage, mut tell: impl FnMut(&str, RoomNews)) {
         // Change all rows first. A summary has the page's newest message, which a removed person must not see.
         let mut newest = BTreeMap::new();
         for event in &page.events {
@@ -120,6 +223,12 @@ impl RoomRows {
                 _ => {}
             }
         }
+        let mut shrunk = page.shrunk();
+        self.count(page, &shrunk);
+        let summary_of = |name: &str| {
+            let at = page.rooms.binary_search_by_key(&name, |room| &room.topic);
+            at.ok().map(|at| &page.rooms[at])
+        };
         for event in &page.events {
             let is_crowded = self
                 .rooms
@@ -127,8 +236,30 @@ impl RoomRows {
                 .is_some_and(|rows| rows.len() as u64 > SMALL_ROOM);
             if !matches!(event.change, RoomChange::Message { is_quiet, .. } if is_crowded && newest[&(&event.topic, is_quiet)] != event.end)
             {
-                let summary = page.rooms.binary_search_by_key(&&event.topic, |room| &room.topic);
-                self.tell_of(event, summary.ok().map(|at| &page.rooms[at]), &mut tell);
+                self.tell_of(event, summary_of(&event.topic), &mut tell);
+            }
+            if matches!(event.change, RoomChange::Message { .. } | RoomChange::Purged) {
+                // These news have brought everybody the new row.
+                shrunk.remove(&*event.topic);
+            }
+        }
+        for room in shrunk.into_keys().filter_map(summary_of) {
+            let rows = self.rooms.get(&room.topic).into_iter().flatten();
+            for (person, row) in rows.filter(|(_, row)| row.is_listed()) {
+                let news = News {
+                    kind: NewsKind::Changed,
+                    channel: room.topic.to_string(),
+                    offset: room.high_watermark,
+                    user: None,
+                };
+                tell(
+                    person,
+                    RoomNews {
+                        news,
+                        is_quiet: false,
+                        row: Some(row.in_list(room)),
+                    },
+                );
             }
         }
     }
@@ -147,7 +278,7 @@ impl RoomRows {
             RoomChange::Purged => (NewsKind::Deleted, 0, None),
             RoomChange::Founded | RoomChange::Block { .. } => return,
         };
-        let news = |kind, row: Option<&Participation>| RoomNews {
+        let news = |kind, row: Option<&Row>| RoomNews {
             news: News {
                 kind,
                 channel: event.topic.to_string(),
@@ -155,18 +286,14 @@ impl RoomRows {
                 user: user.map(str::to_owned),
             },
             is_quiet: matches!(event.change, RoomChange::Message { is_quiet: true, .. }),
-            row: summary
-                .zip(row)
-                .map(|(summary, row)| summary.for_participant(row)),
+            row: summary.zip(row).map(|(summary, row)| row.in_list(summary)),
         };
-        let (rows, is_listed) = (self.rooms.get(&event.topic), |row: &&Participation| {
-            row.grant.allow.has(Right::Subscribe)
-        });
+        let rows = self.rooms.get(&event.topic);
         let subject = user.filter(|_| kind != NewsKind::Message);
         if let Some(person) = subject.filter(|person| self.followers.contains_key(*person)) {
             match (kind, rows.and_then(|rows| rows.get(person))) {
                 (NewsKind::Left, _) => tell(person, news(kind, None)),
-                (_, Some(row)) if is_listed(&row) => tell(person, news(kind, Some(row))),
+                (_, Some(row)) if row.is_listed() => tell(person, news(kind, Some(row))),
                 // Without the right to subscribe, the room leaves the person's list.
                 (NewsKind::Joined, Some(_)) => tell(person, news(NewsKind::Left, None)),
                 _ => {}
@@ -175,14 +302,15 @@ impl RoomRows {
         if subject.is_some() && summary.is_none_or(|room| room.participants > SMALL_ROOM) {
             return;
         }
-        for (person, row) in rows.into_iter().flatten().filter(|(_, row)| is_listed(row)) {
+        for (person, row) in rows.into_iter().flatten().filter(|(_, row)| row.is_listed()) {
+            let Participation {
+                grant, joined_after, ..
+            } = row.participation;
             let is_told = match subject {
                 Some(subject) => {
-                    **person != *subject
-                        && row.grant.allow.has(Right::Presence)
-                        && event.end >= row.joined_after
+                    **person != *subject && grant.allow.has(Right::Presence) && event.end >= joined_after
                 }
-                None => kind == NewsKind::Deleted || offset > row.joined_after,
+                None => kind == NewsKind::Deleted || offset > joined_after,
             };
             if is_told {
                 tell(person, news(kind, Some(row)));
@@ -193,7 +321,10 @@ impl RoomRows {
 
 #[cfg(test)]
 mod tests {
-    use wiber_protocol::chat::rooms::{Grant, Tally};
+    use wiber_protocol::chat::{
+        calls::Changes,
+        rooms::{Grant, Tally},
+    };
 
     use super::*;
 
@@ -256,7 +387,7 @@ mod tests {
             ..Changes::default()
         };
         let mut told = Vec::new();
-        rows.apply(&page, |person, RoomNews { news, row, .. }| {
+        rows.apply(&page.into(), |person, RoomNews { news, row, .. }| {
             told.push(format!(
                 "{person} {:?} {} {:?}",
                 news.kind,

@@ -17,7 +17,7 @@ use wiber_protocol::{chat::calls::Origin, line::OriginLine};
 
 use super::{
     limits::{Account, WaitingRateLimit},
-    payload::publication,
+    publication::publication,
     store::{Following, size_of_body},
     wire::{
         Codec,

@@ -1,10 +1,13 @@
 //! What users see of their conversations and rooms: the rows of the list, and the news on `#<user>`.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 use wiber_feeds::RoomNews;
 use wiber_protocol::chat::{
     calls::Changes,
     conversation::{Conversation, people_of, sorted_topic},
+    data::Data,
     people::{News, NewsKind},
     rooms::{PERSONAL_PREFIX, Right, RightSet, RoomChange},
 };
@@ -39,6 +42,12 @@ struct LastLine<'a> {
     user: Option<&'a str>,
     text: Option<&'a str>,
     time: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data: Option<&'a Data>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    edited: Option<i64>,
 }
 
 impl<'a> Row<'a> {
@@ -61,6 +70,9 @@ impl<'a> Row<'a> {
                     user: last.sender.as_deref(),
                     text: last.text.as_deref(),
                     time: last.at_ms,
+                    data: last.data.as_ref(),
+                    encoding: last.data.as_ref().and_then(Data::encoding),
+                    edited: last.edited,
                 }),
             room: row.room,
             participants: row.participants,
@@ -106,7 +118,15 @@ pub(super) fn tell_of_conversations(page: &Changes, mut tell: impl FnMut(&str, &
         is_quiet,
         row: summary(&news.channel).and_then(|summary| summary.for_person(user)),
     };
+    // A message, a purge and a deletion bring the new row, too.
+    let mut has_row: BTreeSet<_> = (page.news.iter().map(|(news, _)| news))
+        .filter(|news| matches!(news.kind, NewsKind::Message | NewsKind::Deleted))
+        .map(|news| &news.channel)
+        .collect();
     for (news, is_quiet) in &page.news {
+        if news.kind == NewsKind::Changed && !has_row.insert(&news.channel) {
+            continue;
+        }
         // Users have no right to a conversation whose names are not sorted.
         let Some(people) = people_of(&news.channel).filter(|_| sorted_topic(&news.channel).is_none()) else {
             continue;
@@ -147,8 +167,12 @@ pub(super) fn tell_of_conversations(page: &Changes, mut tell: impl FnMut(&str, &
 
 impl PersonalNews {
     pub(super) fn size_bytes(&self) -> usize {
-        let text = self.row.as_ref().and_then(|row| row.last.as_ref()?.text.as_ref());
-        size_of::<Self>() + 2 * self.news.channel.len() + text.map_or(0, String::len)
+        let last = self.row.as_ref().and_then(|row| row.last.as_ref());
+        let text = last.and_then(|last| last.text.as_ref()).map_or(0, String::len);
+        let data = last
+            .and_then(|last| last.data.as_ref())
+            .map_or(0, |data| data.as_bytes().len());
+        size_of::<Self>() + 2 * self.news.channel.len() + text + data
     }
 
     /// Returns `None` if the user may not subscribe to the conversation.

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 
 use wiber_client::witness::NOT_CURRENT;
 use wiber_feeds::LostAccess;
+use wiber_protocol::{chat::data::InvalidData, line::LineError};
 
 use crate::app_figures::Cause;
 
@@ -21,6 +22,18 @@ pub(super) struct Refusal {
     pub cause: Option<Cause>,
     /// At most 123 bytes if it closes the socket (RFC 6455, section 5.5).
     pub text: Cow<'static, str>,
+}
+
+impl From<InvalidData> for Refusal {
+    fn from(error: InvalidData) -> Self {
+        Self::bad_request(&error.to_string())
+    }
+}
+
+impl From<LineError> for Refusal {
+    fn from(error: LineError) -> Self {
+        Self::bad_request(&error.reason())
+    }
 }
 
 impl Refusal {
@@ -95,8 +108,8 @@ impl Refusal {
     );
     pub(super) const CANNOT_TELL: Self = Self::uncounted(
         112,
-        "unrecoverable position: the messages after `seen` are deleted or too many to search; load the history, and \
-         send the message with its `offset` if it is missing",
+        "unrecoverable position: the messages after `seen` are deleted; load the history, and send the message \
+         with its `offset` if it is missing",
     );
 
     pub(super) const SHUTDOWN: Self = Self::uncounted(3001, "shutdown");

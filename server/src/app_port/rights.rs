@@ -13,7 +13,15 @@ use wiber_protocol::chat::{
 };
 
 /// The calls that a user may make only if the token's claim `calls` names them.
-pub(super) const GUARDED_CALLS: [&str; 5] = ["participants", "leave", "block", "unblock", "delete"];
+pub(super) const GUARDED_CALLS: [&str; 7] = [
+    "participants",
+    "leave",
+    "block",
+    "unblock",
+    "delete",
+    "edit",
+    "react",
+];
 
 /// One item of the list `caps` in a user's JWT: some channels, and what the user may do in them.
 #[derive(Debug, Deserialize)]

@@ -7,8 +7,8 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
-use wiber_feeds::{RoomNews, RoomRows};
-use wiber_protocol::chat::{calls::Changes, rooms::Participation};
+use wiber_feeds::{NewsPage, RoomNews, RoomRows};
+use wiber_protocol::chat::{requests::UnreadQuery, rooms::Participation};
 
 #[derive(Clone, Default)]
 pub(super) struct RoomFollowers(Arc<Mutex<Followers>>);
@@ -48,8 +48,12 @@ impl RoomFollowers {
         *self.0.lock() = Followers::default();
     }
 
+    pub(super) fn uncounted(&self, page: &NewsPage) -> Vec<UnreadQuery> {
+        self.0.lock().rows.uncounted(page)
+    }
+
     /// Calls `tell` with each user's news of rooms.
-    pub(super) fn apply(&self, page: &Changes, tell: impl FnMut(&str, RoomNews)) {
+    pub(super) fn apply(&self, page: &NewsPage, tell: impl FnMut(&str, RoomNews)) {
         self.0.lock().rows.apply(page, tell);
     }
 }

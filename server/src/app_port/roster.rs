@@ -14,21 +14,17 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use wiber_client::witness::NOT_CURRENT;
 use wiber_feeds::{AccessChange, SubscriptionAccess};
-use wiber_protocol::chat::{calls::Changes, rooms::Access};
+use wiber_protocol::chat::{calls::Changes, data::Data, rooms::Access};
 
 use super::{
     limits::{Account, Limits},
     mailbox::{Mailbox, MailboxItem},
     news::{PersonalNews, tell_of_conversations},
-    payload::Payload,
     refusal::Refusal,
     rights::PERSONAL_PREFIX,
     store::Store,
     user::User,
-    wire::{
-        Codec,
-        reply::{ClientInfo, JoinOrLeave, Publication, PushEvent, Reply},
-    },
+    wire::reply::{ClientInfo, JoinOrLeave, Publication, PushEvent, Reply},
 };
 use crate::{
     app_figures::{AppFigures, Cause},
@@ -346,9 +342,10 @@ impl Roster {
 /// Makes text from another process safe to embed in a JSON frame. Valid JSON stays JSON; other text becomes a JSON
 /// string.
 fn to_embeddable_json(json: &str) -> Vec<u8> {
-    Payload::from_record_body(json.as_bytes(), "", None)
-        .1
-        .data(Codec::Json)
+    Data::from_body(json.as_bytes(), "", None, None)
+        .to_json()
+        .into_owned()
+        .into()
 }
 
 pub(super) fn client_info(who: &SocketIdentity) -> ClientInfo {

@@ -19,8 +19,8 @@ use wiber_protocol::chat::calls::Start;
 use self::{sdk::Sdk, subscribing::Subscription};
 use super::{
     mailbox::Mailbox,
-    payload::{Payload, stored_publication},
     port::Port,
+    publication::{data_from_client, stored_publication},
     refusal::Refusal,
     roster::{RegisteredSocket, client_info},
     store::{Channel, SendOptions},
@@ -142,7 +142,7 @@ impl Session {
                     user,
                     &publish.channel,
                     SendOptions::default(),
-                    &Payload::from_client_data(self.mailbox.codec, &publish.data)?,
+                    &data_from_client(self.mailbox.codec, &publish.data)?,
                 )
                 .await?;
                 Answer::Publish(Empty {})

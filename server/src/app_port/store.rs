@@ -14,16 +14,14 @@ use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::{Instant, timeout},
 };
-use wiber_client::{Client, calls::CallError};
+use wiber_client::{Client, calls::RequestError};
 use wiber_net::accept::LogInterval;
-use wiber_protocol::{
-    chat::{
-        calls::{Call, Caller, Declined, Reply},
-        conversation::sorted_topic,
-        op::ChatRefusal,
-        rooms::check_room,
-    },
-    denial,
+use wiber_protocol::chat::{
+    calls::{Call, Caller, Declined, Reply},
+    conversation::sorted_topic,
+    op::ChatRefusal,
+    requests::{self, Request, Response},
+    rooms::check_room,
 };
 
 use self::{
@@ -222,49 +220,66 @@ impl Store {
         cost: &mut u64,
         pick: fn(Reply) -> Option<T>,
     ) -> Result<T, Refusal> {
-        let (until, _place) = (began + CALL_TIMEOUT, self.place_for_call(call.is_change()).await?);
-        let result = Box::pin(self.client.call(call, until, cost, pick)).await;
+        self.request(call.into(), began, cost, |response| pick(response.reply()?))
+            .await
+    }
+
+    async fn request<T>(
+        &self,
+        request: Request,
+        began: Instant,
+        cost: &mut u64,
+        pick: impl FnOnce(Response) -> Option<T>,
+    ) -> Result<T, Refusal> {
+        let _place = self.place_for_call(request.is_change()).await?;
+        let result = Box::pin(
+            self.client
+                .request_chat(request, began + CALL_TIMEOUT, cost, pick),
+        )
+        .await;
         result.map_err(|error| self.call_refusal(&error))
     }
 
-    fn call_refusal(&self, error: &CallError) -> Refusal {
-        match error {
-            CallError::Declined(Declined::Denied | Declined::NotARoom | Declined::DeleteDenied) => {
-                Refusal::DENIED
+    /// Translates the failure of a request. It is temporary if the cluster lacks room or refuses the gateway's password,
+    /// because the same request succeeds once that has passed.
+    fn call_refusal(&self, error: &RequestError) -> Refusal {
+        use requests::Cause as Why;
+        let refusal = match error.cause() {
+            Some(Why::Declined(cause)) => return self.declined(cause),
+            Some(Why::IdConflict) => return Refusal::bad_request("this `id` was used for another message"),
+            Some(Why::TooLarge { max_bytes }) => return too_large(max_bytes),
+            Some(Why::TopicFull) => return Refusal::over_limit(Cause::Size, "the channel is full"),
+            Some(Why::IdExpired) => Refusal::OUTCOME_UNKNOWN,
+            Some(Why::TooManyTopics { .. }) => Refusal::TOO_MANY_TOPICS,
+            Some(Why::DiskFull) => Refusal::DISK_FULL,
+            Some(Why::ClusterLimit) => Refusal::CLUSTER_LIMIT,
+            Some(Why::NoMemory) => Refusal::NO_MEMORY,
+            Some(Why::Unauthorized) | None => Refusal::UNAVAILABLE,
+            Some(_) => refused_by_cluster(),
+        };
+        self.log_and_refuse(error, refusal)
+    }
+
+    fn declined(&self, cause: Declined) -> Refusal {
+        match cause {
+            Declined::Denied | Declined::NotARoom | Declined::DeleteDenied => Refusal::DENIED,
+            Declined::NoSuchMessage => Refusal::bad_request(&cause.to_string()),
+            Declined::Refused(ChatRefusal::TooManyRows) => {
+                self.log_and_refuse(&cause, Refusal::CLUSTER_LIMIT)
             }
-            CallError::Declined(Declined::NoSuchMessage) => Refusal::bad_request(&error.to_string()),
-            CallError::Declined(Declined::Refused(ChatRefusal::TooManyRows)) => {
-                self.log_and_refuse(error, Refusal::CLUSTER_LIMIT)
+            Declined::Refused(_) | Declined::TooManyReactions => {
+                Refusal::over_limit(Cause::Size, &cause.to_string())
             }
-            CallError::Declined(Declined::Refused(limit)) => {
-                Refusal::over_limit(Cause::Size, &limit.to_string())
-            }
-            CallError::Declined(Declined::LostPosition) => Refusal::LOST_POSITION,
-            CallError::Declined(Declined::CannotTell) => Refusal::CANNOT_TELL,
-            CallError::Declined(Declined::NeedsSearch) => Refusal::too_fast(
+            Declined::LostPosition => Refusal::LOST_POSITION,
+            Declined::CannotTell => Refusal::CANNOT_TELL,
+            Declined::NeedsSearch => Refusal::too_fast(
                 Cause::Reads,
                 "looking for earlier copies has used up a user's reads",
             ),
-            CallError::Declined(Declined::NeedsFormat) => Refusal::not_available(&error.to_string()),
-            CallError::Declined(Declined::Overloaded) => self.log_and_refuse(error, Refusal::OVERLOADED),
-            CallError::Rejected(_) => self.rejection_refusal(error),
-            _ => self.log_and_refuse(error, Refusal::UNAVAILABLE),
+            Declined::NeedsFormat | Declined::NeedsAmendments => Refusal::not_available(&cause.to_string()),
+            Declined::Overloaded => self.log_and_refuse(&cause, Refusal::OVERLOADED),
+            _ => self.log_and_refuse(&cause, Refusal::UNAVAILABLE),
         }
-    }
-
-    /// Translates a node's refusal. It is temporary if the cluster lacks room or refuses the gateway's password, because
-    /// the same request succeeds once that has passed.
-    fn rejection_refusal(&self, error: &dyn Display) -> Refusal {
-        let text = error.to_string();
-        let refusal = match text.trim_start_matches("ERR ").split_once(' ') {
-            Some(("not_stored", reason)) if reason.contains("disk is full") => Refusal::DISK_FULL,
-            Some(("not_stored", reason)) if reason.contains("raise limits.") => Refusal::CLUSTER_LIMIT,
-            Some(("memory", _)) => Refusal::NO_MEMORY,
-            Some(("too_many_tracked", _)) => Refusal::CLUSTER_LIMIT,
-            _ if denial::is_of_connection(&text) => Refusal::UNAVAILABLE,
-            _ => Refusal::not_available("the cluster refuses this; the gateway's log says why"),
-        };
-        self.log_and_refuse(error, refusal)
     }
 
     /// Logs `error` for the operator, and returns `refusal`. The error may contain details that a user must not see, such as
@@ -275,6 +290,14 @@ impl Store {
         }
         refusal
     }
+}
+
+fn too_large(max_bytes: u64) -> Refusal {
+    Refusal::over_limit(Cause::Size, &format!("a message has at most {max_bytes} bytes"))
+}
+
+fn refused_by_cluster() -> Refusal {
+    Refusal::not_available("the cluster refuses this; the gateway's log says why")
 }
 
 /// Checks the user's tokens, and refuses the request if no room can have this name. Only the nodes know whether the channel

@@ -26,6 +26,7 @@ use crate::openapi::Route;
 /// or signal for a job.
 const UNAUDITED_PATHS: &[&str] = &[
     "/api/batch",
+    "/api/chat/react",
     "/api/conversations/messages",
     "/api/conversations/read",
     "/api/events/{pattern}/ticket",

@@ -7,20 +7,21 @@ use std::sync::Arc;
 use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_api::{role::UserRole, service::HistoryPage};
-use wiber_client::{ConversationPage, DirectMessage, ReadError};
+use wiber_api::{role::UserRole, service::MessageView};
+use wiber_client::{ConversationPage, Data, DirectMessage, ReadError, RecordLine};
 use wiber_protocol::{
     chat::{
         conversation::{check_person, topic_of},
+        message::Envelope,
         rooms::check_room,
     },
-    line::{check_id, check_topic},
+    line::{Consistency, check_id, check_topic},
 };
 
 use super::body::JsonBody;
 use crate::{
     connections::Connection,
-    messages::CHANGE_TIMEOUT,
+    messages::{CHANGE_TIMEOUT, message_view},
     openapi::{Routes, Section},
     request::{
         ApiError, GatewayState, QueryOf,
@@ -68,7 +69,11 @@ struct NewDirectMessage {
     to: Option<String>,
     /// A room of the sender. Give it instead of `to`.
     room: Option<String>,
-    text: String,
+    text: Option<String>,
+    /// Any JSON value. Give it instead of `text`.
+    data: Option<Data>,
+    /// `base64` if `data` stands for bytes.
+    encoding: Option<String>,
     /// A message is stored once per id.
     id: Option<String>,
     /// The newest offset that the sender had read when writing. Later messages stay unread, and a repeat with the same
@@ -83,7 +88,9 @@ from_params!(NewDirectMessage {
     from: checked(check_person) => given,
     to: checked(check_person),
     room: checked(check_room),
-    text: required_text(),
+    text: text(),
+    data: message_data(),
+    encoding: text(),
     id: checked(check_id),
     seen: number(),
     quiet: flag(),
@@ -103,9 +110,23 @@ async fn send(
     State(gateway): State<GatewayState>,
     JsonBody(new): JsonBody<NewDirectMessage>,
 ) -> Result<Json<SentDirectMessage>, ApiError> {
-    let message = match (&new.to, &new.room) {
-        (Some(to), None) => DirectMessage::new(&new.from, to, &new.text)?,
-        (None, Some(room)) => DirectMessage::in_room(&new.from, room, &new.text)?,
+    let data = match (new.text, new.data) {
+        (Some(text), None) if new.encoding.is_none() => Data::Text(text),
+        (None, Some(data)) => data,
+        (None, None) => {
+            return Err(ApiError::invalid(
+                "`text` is missing: it must be a string. For other JSON, give `data` instead.",
+            ));
+        }
+        _ => {
+            return Err(ApiError::invalid(
+                "Give either `text`, or `data` with its `encoding`.",
+            ));
+        }
+    };
+    let channel = match (&new.to, new.room) {
+        (Some(to), None) => topic_of(&new.from, to)?,
+        (None, Some(room)) => room,
         (None, None) => {
             return Err(ApiError::invalid(
                 "`to` is missing. For a room, give `room` instead.",
@@ -113,6 +134,7 @@ async fn send(
         }
         (Some(_), Some(_)) => return Err(ApiError::invalid("Give either `to` or `room`, not both.")),
     };
+    let message = DirectMessage::with_data(&new.from, &channel, data)?;
     let client = gateway.messages.running_client()?;
     let id = new.id.clone().unwrap_or_else(|| client.make_id());
     let message = message.id(&id).deadline(CHANGE_TIMEOUT).quiet(new.quiet);
@@ -168,16 +190,57 @@ from_params!(DirectMessagesQuery {
     limit: number_in(1..=1_000).unwrap_or(50),
 });
 
+#[derive(Serialize, JsonSchema)]
+struct DirectRecord {
+    #[serde(flatten)]
+    view: MessageView,
+    data: Data,
+    /// `base64` if `data` stands for bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<&'static str>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct DirectRecordPage {
+    messages: Vec<DirectRecord>,
+    consistency: Consistency,
+}
+
+impl TryFrom<RecordLine> for DirectRecord {
+    type Error = ApiError;
+
+    fn try_from(record: RecordLine) -> Result<Self, ApiError> {
+        let body = (record.body()).map_err(|error| {
+            ApiError::new(
+                StatusCode::BAD_GATEWAY,
+                format!("A node has sent a broken record: {error}."),
+            )
+        })?;
+        let data = Envelope::new(&record.topic, &record.id, &body, record.headers.iter()).data();
+        Ok(Self {
+            view: message_view("HISTORY", record),
+            encoding: data.encoding(),
+            data,
+        })
+    }
+}
+
 async fn messages(
     State(gateway): State<GatewayState>,
     Extension(connection): Extension<Arc<Connection>>,
     QueryOf(query): QueryOf<DirectMessagesQuery>,
-) -> Result<Json<HistoryPage>, ApiError> {
+) -> Result<Json<DirectRecordPage>, ApiError> {
     let topic = conversation_topic(query.topic, query.person.as_deref(), query.with.as_deref())?;
     let messages = gateway.messages.metered(connection);
-    Ok(Json(
-        messages.history_before(&topic, query.before, query.limit).await?,
-    ))
+    let page = messages.read_last(&topic, query.before, query.limit).await?;
+    Ok(Json(DirectRecordPage {
+        messages: page
+            .records
+            .into_iter()
+            .map(DirectRecord::try_from)
+            .collect::<Result<_, _>>()?,
+        consistency: page.consistency,
+    }))
 }
 
 #[derive(JsonSchema)]

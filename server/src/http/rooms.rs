@@ -79,7 +79,7 @@ impl From<RoomError> for ApiError {
 }
 
 /// Unlike a read, a change that no node has confirmed may have taken effect.
-fn change_error(error: RoomError) -> ApiError {
+pub(super) fn change_error(error: RoomError) -> ApiError {
     let RoomError::Unconfirmed(reasons) = error else {
         return error.into();
     };

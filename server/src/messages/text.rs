@@ -4,6 +4,8 @@ use wiber_api::service::{MessageView, PublishRequest, ServiceError};
 use wiber_client::{DirectMessage, Publish, RecordLine};
 use wiber_protocol::chat::{
     conversation::{HEADER_SENDER, people_of, side_of},
+    data::with_sender,
+    message::Event,
     op::{HEADER_DELETED, HEADER_QUIET, deleted_offset},
 };
 
@@ -60,7 +62,7 @@ pub(super) fn stored_text(request: &PublishRequest) -> Result<String, ServiceErr
     if message.trim().is_empty() {
         return Err(ServiceError::Invalid("The message is empty.".to_owned()));
     }
-    let text = sender(request).map_or_else(|| message.to_owned(), |sender| format!("{sender}: {message}"));
+    let text = sender(request).map_or_else(|| message.to_owned(), |sender| with_sender(sender, message));
     if !request.exact && text.contains('\n') {
         return Err(ServiceError::Invalid(
             "The message contains a line break: it must be a single line.".to_owned(),
@@ -71,7 +73,10 @@ pub(super) fn stored_text(request: &PublishRequest) -> Result<String, ServiceErr
 
 pub(crate) fn message_view(kind: &str, record: RecordLine) -> MessageView {
     let timestamp = record.ts_secs();
+    let event = Event::of_line(&record);
     MessageView {
+        event: event.map(|event| event.kind.name().to_owned()),
+        target: event.map(|event| event.target),
         sender: record.headers.get(HEADER_SENDER).cloned(),
         binary_bytes: binary_bytes(&record),
         quiet: record.headers.contains_key(HEADER_QUIET),

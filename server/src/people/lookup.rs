@@ -30,7 +30,7 @@ impl PresenceLookup {
 
     pub(crate) async fn add_presence(&self, room: &str, page: &mut ParticipantPage) {
         let start = async || {
-            let people = People::start(self.client.clone(), self.witness.clone(), |_| {});
+            let people = People::start(self.client.clone(), self.witness.clone(), |_| Vec::new(), |_| {});
             sleep(GREETING_TIME).await;
             Arc::new(people)
         };

@@ -24,7 +24,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use wiber_protocol::chat::people::MAX_RELAYED_BYTES;
+use wiber_protocol::{chat::people::MAX_RELAYED_BYTES, upkeep::NEWEST_LOG_FORMAT};
 
 use self::{
     channels::Channels,
@@ -339,7 +339,8 @@ impl Presence {
             "listening"
         };
         Some(format!(
-            r#"{{"relay":"{relay}","gateway":{},"number":0,"wants":[],"changes":[]}}"#,
+            // The last key tells the nodes that this gateway is newer than 0.5.0.
+            r#"{{"relay":"{relay}","gateway":{},"number":0,"wants":[],"changes":[],"log_format":{NEWEST_LOG_FORMAT}}}"#,
             self.gateway
         ))
     }

@@ -11,8 +11,9 @@ use serde::{
     Deserialize,
     de::{Deserializer, MapAccess, Visitor},
 };
-use serde_json::Value;
+use serde_json::{Value, value::RawValue};
 use wiber_protocol::{
+    chat::data::Data,
     jobs::DeferScope,
     line::{Consistency, LineError, parse_seconds},
     quantity::{json_rounded_up, rounded_up},
@@ -91,6 +92,8 @@ pub(crate) struct Params {
     values: Vec<(String, Value)>,
     /// How error messages refer to a parameter: as `parameter` in a query, and as `key` in a JSON object.
     noun: &'static str,
+    /// The value of the key `data` as it is written, if that can be the data of a message.
+    raw_data: Option<Box<RawValue>>,
 }
 
 impl Params {
@@ -99,6 +102,7 @@ impl Params {
         Self {
             values: pairs.into_iter().map(value).collect(),
             noun: "parameter",
+            raw_data: None,
         }
     }
 
@@ -130,7 +134,16 @@ impl Params {
                 "Expected a JSON object with {known}{reason}."
             )))
         })?;
-        Ok(Self { values, noun: "key" })
+        let has_data = names.contains(&"encoding") && values.iter().any(|(name, _)| name == "data");
+        // A repeated key fails here, and is named by `check_names`.
+        let raw_data = has_data
+            .then(|| serde_json::from_slice::<RawData>(json).ok())
+            .flatten();
+        Ok(Self {
+            values,
+            noun: "key",
+            raw_data: raw_data.map(|raw| raw.data),
+        })
     }
 
     /// Reads a `T` from each object in the required array `name`. If an object is invalid, the error includes that
@@ -148,9 +161,13 @@ impl Params {
         objects
             .map(|(index, object)| {
                 let values = object.into_iter().collect();
-                Self { values, noun: "key" }
-                    .read()
-                    .map_err(|error| error.with("index", index))
+                Self {
+                    values,
+                    noun: "key",
+                    raw_data: None,
+                }
+                .read()
+                .map_err(|error| error.with("index", index))
             })
             .collect()
     }
@@ -262,6 +279,15 @@ impl Params {
 
     pub(crate) fn base64(&self, name: &str) -> Result<Option<Vec<u8>>, ApiError> {
         self.parsed(name, "base64", |data| BASE64_STANDARD.decode(data.as_str()?).ok())
+    }
+
+    /// Returns the key `data` as the data of a message, with regard to the key `encoding`. `null` is a value.
+    pub(crate) fn message_data(&self, name: &str) -> Result<Option<Data>, ApiError> {
+        let encoding = self.text("encoding")?;
+        let raw = self.raw_data.as_ref().filter(|_| self.has(name));
+        let data = raw.map(|raw| Data::from_json(raw.get(), encoding.as_deref()));
+        data.transpose()
+            .map_err(|error| ApiError::invalid(format!("{error}.")))
     }
 
     pub(crate) fn texts_by_name(&self, name: &str) -> Result<Option<BTreeMap<String, String>>, ApiError> {
@@ -390,6 +416,11 @@ fn truncate_for_error(text: &str) -> String {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }
+}
+
+#[derive(Deserialize)]
+struct RawData {
+    data: Box<RawValue>,
 }
 
 /// The keys and values of a JSON object. Repeated keys are kept, so that they can be reported as an error.

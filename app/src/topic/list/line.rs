@@ -7,7 +7,7 @@ use wiber_api::{
     preview::{Needle, PREVIEW_BYTES, Preview, excerpt},
     words::{bytes, group_digits, split_last_digits, time_of_day},
 };
-use wiber_protocol::chat::op::HEADER_DELETED;
+use wiber_protocol::chat::{message::EventKind, op::HEADER_DELETED};
 
 use super::columns::SharedRowContent;
 use crate::{
@@ -72,6 +72,8 @@ fn summary(preview: &Preview, needle: &Needle, shared: &SharedRowContent) -> Mar
         _ if preview.ends_key => markup!("<em>tombstone: the key has no value</em> "),
         _ if preview.deletes_key => markup!("<em>deleted</em> "),
         _ if preview.headers.contains(HEADER_DELETED) => markup!("<em>notice of a deletion</em> "),
+        _ if preview.headers.contains(EventKind::Edited.header()) => markup!("<em>edit</em> "),
+        _ if preview.headers.contains(EventKind::Reacted.header()) => markup!("<em>reaction</em> "),
         _ if preview.binary => markup!("<em>binary, {size}</em> "; size),
         0 => markup!("<em>empty</em> "),
         count if count > PREVIEW_BYTES as u64 => markup!("<em>{size}</em> "; size),

@@ -8,7 +8,8 @@ use tokio::sync::watch;
 use wiber_protocol::{
     chat::{
         calls::Changes,
-        conversation::{HEADER_SENDER, MARKERS_TOPIC, check_person, marked_side, people_of, split_sender},
+        conversation::{MARKERS_TOPIC, marked_side, people_of},
+        message::Envelope,
         op::HEADER_QUIET,
         people::{News, NewsKind, REMOVALS_TOPIC},
         rooms::{RoomChange, RoomEvent},
@@ -92,10 +93,7 @@ fn news_of(record: &Record, outcome: PublishOutcome) -> Option<News> {
     people_of(&record.topic)?;
     match (outcome, &record.extras().topic_op) {
         (PublishOutcome::Published { offset, .. }, _) => {
-            let sender = match record.header(HEADER_SENDER) {
-                Some(sender) => check_person(sender).is_ok().then_some(sender),
-                None => split_sender(text(), &record.topic, None).0,
-            };
+            let sender = Envelope::from(record).person();
             Some(news(NewsKind::Message, &record.topic, offset, sender))
         }
         (
@@ -144,9 +142,19 @@ impl ConversationNews {
             }
         }
         let markers = applied.markers.drain(..).map(|news| Item::News(news, false));
+        let shrunk = applied.shrunk_chats.drain(..).map(|(topic, offset)| {
+            let news = News {
+                kind: NewsKind::Changed,
+                channel: topic.to_string(),
+                offset,
+                user: None,
+            };
+            Item::News(news, false)
+        });
         let queues = applied.queues.drain(..).map(Item::Queue);
         for item in markers
             .chain(queues)
+            .chain(shrunk)
             .chain(applied.rooms.drain(..).map(Item::Room))
         {
             kept.push(log_index, item);

@@ -17,15 +17,14 @@ use crate::{
             other_clusters::OtherClusters, rejoin,
         },
         repair::{self, files::FileRepairer, scrubber},
-        time,
-        time::Clocks,
+        time::{self, Clocks},
     },
     delivery::{dead_letters, summaries, watch},
     platform::runtime,
     read::catch_up,
     replica::Replica,
     report::{raft_events, slowness},
-    upkeep::{full_checkpoints, leader_tasks::Scheduler, locators, retention, spans},
+    upkeep::{full_checkpoints, leader_tasks::Scheduler, locators, orphans, retention, spans},
 };
 
 /// The error of a node that cannot open its log or its index.
@@ -182,6 +181,7 @@ impl Broker {
         spawn_until(ended, locators::run_merges(replica()));
         spawn_until(ended, full_checkpoints::run(replica()));
         spawn_until(ended, spans::run(replica()));
+        spawn_until(ended, orphans::run(replica()));
         spawn_until(
             ended,
             hung_disk::watch(

@@ -125,7 +125,7 @@ impl Replica {
                 found = self.load_from_dead_letter(on_damage, key, offset).await?;
                 restored_bytes += found.as_ref().map_or(0, |committed| committed.record.body.len());
             }
-            loaded.push(found);
+            loaded.push(found.filter(|committed| !self.is_orphan(committed)));
         }
         Ok(loaded)
     }

@@ -5,9 +5,12 @@
 //! New locators are small and stay in memory. `upkeep/locators.rs` makes them from the log, and merges them into ever
 //! larger files, as in a log-structured merge tree (O'Neil and others, 1996). So a search reads a few files at any age.
 //!
+//! A locator also has *chat rows* (`chat.rs`), which find quiet records, and the edits and reactions of a message.
+//!
 //! Locators are local. They are not replicated or backed up, `apply` never reads them, and a node rebuilds a missing or
 //! damaged one from its log.
 
+mod chat;
 mod files;
 mod locator;
 mod merge;
@@ -24,11 +27,15 @@ use std::{
     },
 };
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use wiber_protocol::pattern::Pattern;
+use wiber_protocol::{pattern::Pattern, record::Record, rpc::PublishOutcome};
+use wiber_state::{State, Topic};
 
+use self::chat::{RecentChatRows, Source};
 pub(super) use self::files::entries_in_name;
 pub(crate) use self::{
+    chat::{Amended, ChatRows, ChatView, Damaged},
     locator::{AllRows, Coverage, Locator, Surveyed},
     merge::{Destination, Merge},
     row::{Row, Spot, TopicKey},
@@ -52,6 +59,7 @@ pub(crate) struct Locators {
     /// Notified each time that the applied entries have grown by [`GROWTH_BYTES`].
     pub grown: Notify,
     applied_bytes: AtomicU64,
+    recent_chat: Mutex<RecentChatRows>,
 }
 
 impl Locators {
@@ -61,6 +69,47 @@ impl Locators {
         if before % GROWTH_BYTES + bytes >= GROWTH_BYTES {
             self.grown.notify_one();
         }
+    }
+
+    /// Notes the chat rows of the entry that `state` has just applied. Returns what the caller should drop once it has
+    /// unlocked the state.
+    pub(crate) fn add_applied(
+        &self,
+        state: &State,
+        records: &[Record],
+        outcomes: &[PublishOutcome],
+    ) -> Vec<impl Send + use<>> {
+        let mut recent = self.recent_chat.lock();
+        recent.add_entry(state, records, outcomes);
+        recent.take_located(|| {
+            self.current
+                .borrow()
+                .intact
+                .last()
+                .map_or(0, |newest| newest.entries().end)
+        })
+    }
+
+    /// Returns the chat rows of a topic as of `state`. Returns `None` while some entries lack their locators.
+    pub(crate) fn chat_view(&self, state: &State, name: &str, topic: &Topic) -> Option<ChatView> {
+        let (first_recent, recent) = self.recent_chat.lock().up_to(state);
+        let set = self.current();
+        // A cut has deleted the rows of the originals. The copies lie before it, and only locators have their rows.
+        let end = first_recent.max(state.upkeep.cut_entry.unwrap_or(0));
+        let needed = topic.created_index.max(state.index.first_index())..end;
+        if set.first_index > state.index.first_index() || !needed.is_empty() && !set.gaps(needed).is_empty() {
+            return None;
+        }
+        let locators = set.starting_at(topic.created_index).iter();
+        let locators = locators
+            .filter(|locator| locator.entries().start <= topic.last_log_index || locator.coverage.has_copies);
+        Some(ChatView {
+            topic: TopicKey::new(name, topic.created_index),
+            sources: (locators.cloned().map(Source::Locator))
+                .chain(recent.into_iter().map(Source::Recent))
+                .collect(),
+            last: topic.high_watermark,
+        })
     }
 
     pub(crate) fn current(&self) -> Arc<LocatorSet> {

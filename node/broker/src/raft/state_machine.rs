@@ -12,8 +12,14 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use tokio::sync::Notify;
 use wiber_folder::log_version::raise_version_for;
 use wiber_protocol::{
-    chat::conversation::MARKERS_TOPIC, entry::Entry, event::EventKind, ids, membership::Membership,
-    record::Batch, rpc::PublishOutcome, upkeep::Upkeep,
+    chat::conversation::MARKERS_TOPIC,
+    entry::Entry,
+    event::EventKind,
+    ids,
+    membership::Membership,
+    record::{Batch, Record},
+    rpc::PublishOutcome,
+    upkeep::Upkeep,
 };
 use wiber_state::{
     Applied, Change, State,
@@ -142,11 +148,19 @@ impl StateMachine {
         let (mut applied, mut is_unfinished, lamport, garbage) = {
             let mut state = self.state.write();
             let applied = state.begin_entry(at, entry.bytes().len() as u64, &change);
+            let records = match &change {
+                Change::Records(batch) => &batch.records[..],
+                _ => &[],
+            };
+            let located = self
+                .index
+                .locators
+                .add_applied(&state, records, &applied.outcomes);
             (
                 applied,
                 state.has_entry_steps_left(),
                 state.lamport,
-                state.topics.take_garbage(),
+                (state.topics.take_garbage(), located),
             )
         };
         while is_unfinished {
@@ -162,7 +176,7 @@ impl StateMachine {
             yield_if_slice_used().await;
             self.state.write().finish_entry();
         }
-        if !garbage.is_empty() {
+        if !garbage.0.is_empty() || !garbage.1.is_empty() {
             runtime::spawn(runtime::blocking(move || drop(garbage)));
         }
         if matches!(change, Change::Records(_)) {
@@ -174,14 +188,7 @@ impl StateMachine {
                 event.records = u32::try_from(applied.outcomes.len()).ok();
                 event.record_lamports = lamport_range(&applied.outcomes);
                 if let Change::Records(Batch { records, .. }) = &change
-                    && !records.is_empty()
-                    && records.iter().all(|record| {
-                        *record.topic == *MARKERS_TOPIC
-                            || matches!(
-                                wiber_state::Command::classify(record),
-                                wiber_state::Command::Mark(_)
-                            )
-                    })
+                    && are_markers(records)
                 {
                     event.detail = Some(MARKERS_TOPIC.to_owned());
                 }
@@ -298,6 +305,17 @@ impl StateMachine {
             .map(|checkpoint| with_meta(&checkpoint, data))
             .transpose()
     }
+}
+
+fn are_markers(records: &[Record]) -> bool {
+    let is_marker = |record: &Record| {
+        *record.topic == *MARKERS_TOPIC
+            || matches!(
+                wiber_state::Command::classify(record),
+                wiber_state::Command::Mark(_)
+            )
+    };
+    !records.is_empty() && records.iter().all(is_marker)
 }
 
 impl StateMachine {

@@ -23,7 +23,7 @@ use std::{io, time::Duration};
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 use tokio::time::{Instant, timeout};
-use wiber_protocol::{codec::DecodeError, entry::Entry};
+use wiber_protocol::{chat::message::Event, codec::DecodeError, entry::Entry};
 use wiber_state::{
     Committed, Position, Query, Selection, Start, State, decode_accepted_records, decode_topic_records,
 };
@@ -141,6 +141,11 @@ impl Replica {
                 return Ok((records, unread));
             }
         }
+    }
+
+    /// Returns whether a record is an edit or a reaction whose message is gone. No read may return it.
+    pub(crate) fn is_orphan(&self, stored: &Committed) -> bool {
+        Event::of(&stored.record).is_some() && self.state.read().is_orphan(&stored.record)
     }
 
     pub(crate) async fn select(&self, query: &Query<'_>) -> Result<Selection, FetchError> {

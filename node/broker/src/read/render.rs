@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use wiber_protocol::ids::LogId;
+use wiber_protocol::{chat::message::Event, ids::LogId};
 use wiber_state::Committed;
 
 use super::fetch::FetchError;
@@ -36,6 +36,7 @@ pub(super) struct Formatted {
     pub topic: Arc<str>,
     pub offset: u64,
     pub lamport: u64,
+    pub event: Option<Event>,
     /// The byte position of the end of this record's line.
     end: usize,
 }
@@ -50,6 +51,7 @@ impl Lines {
                 topic: committed.record.topic.clone(),
                 offset: committed.offset,
                 lamport: committed.lamport,
+                event: Event::of(&committed.record),
                 end: out.len(),
             }
         };

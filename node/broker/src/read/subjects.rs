@@ -181,6 +181,7 @@ impl Replica {
             let (page, rest) = self.query(&query, usize::MAX).await?;
             records.extend(
                 page.into_iter()
+                    .filter(|committed| !self.is_orphan(committed))
                     .map(|committed| (committed.offset, committed.record)),
             );
             let next = rest.next_offset().max(first + 1);

@@ -226,6 +226,10 @@ fn describe_upkeep(upkeep: Upkeep, summary: &mut EntrySummary) -> (&'static str,
             "expire",
             Some("forgets deleted topics early, because memory is short".to_owned()),
         ),
+        Upkeep::DeleteOrphans(_) => (
+            "expire",
+            Some("deletes the edits and reactions of messages that are gone".to_owned()),
+        ),
         Upkeep::Seal => (
             "cut",
             Some("ends a step in which the log can be deleted".to_owned()),

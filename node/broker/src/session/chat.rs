@@ -1,16 +1,20 @@
 //! Serves [the calls of people who talk](wiber_protocol::chat::calls). Each takes one commit or one shared read index.
 
+mod amending;
 mod announcing;
 mod compat;
 mod deleting;
 mod erasing;
+mod error;
 mod extent;
 mod hidden;
 mod lists;
 mod markers;
+mod messages;
 mod news;
 mod reading;
 mod removals;
+mod repeats;
 mod rooms;
 mod sending;
 mod summaries;
@@ -22,20 +26,22 @@ use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::timeout,
 };
-use wiber_protocol::chat::{
-    calls::{Call, Caller, Declined, Position, Reply},
-    conversation::{Mark, side_of},
-    rooms::Right,
+use wiber_protocol::{
+    chat::{
+        calls::{Call, Caller, Declined, Position, Reply},
+        conversation::{Mark, side_of},
+        requests::{Request, Response},
+        rooms::Right,
+    },
+    line::LineError,
 };
 
 use self::extent::Extent;
-pub use self::{hidden::NotStored, lists::ConversationWatch};
-use super::{AccessError, ReadError, RecordNames, Session, WriteError};
+pub use self::{error::CallError, hidden::NotStored, lists::ConversationWatch};
+use super::{AccessError, Session, WriteError};
 use crate::{
     budget::output::{Account, PageReservation},
-    read::fetch::FetchError,
     replica::{Replica, leader::Leader},
-    write::PublishResult,
 };
 
 /// How many pages, and how many searches, one connection reads at once. Others wait, while all other calls pass them.
@@ -51,41 +57,6 @@ pub struct Calls {
     search_turns: Semaphore,
 }
 
-pub enum Served {
-    Reply(Reply),
-    /// A message has the same results as a publish.
-    Sent(RecordNames, PublishResult),
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum CallError {
-    #[error(transparent)]
-    Declined(#[from] Declined),
-    #[error(transparent)]
-    Write(#[from] WriteError),
-    #[error(transparent)]
-    Other(NotStored),
-}
-
-impl From<NotStored> for CallError {
-    fn from(error: NotStored) -> Self {
-        match error {
-            NotStored::Read(error) => error.into(),
-            NotStored::NoParticipant => Declined::Denied.into(),
-            error => Self::Other(error),
-        }
-    }
-}
-
-impl<E: Into<ReadError>> From<E> for CallError {
-    fn from(error: E) -> Self {
-        match error.into() {
-            ReadError::Fetch(FetchError::OutOfRange { .. }) => Declined::LostPosition.into(),
-            error => Self::Other(error.into()),
-        }
-    }
-}
-
 impl Session {
     /// `account` pays for the memory of the pages that the calls read.
     pub fn calls(&self, account: Arc<Account>) -> Calls {
@@ -99,11 +70,28 @@ impl Session {
 }
 
 impl Calls {
-    /// Serves a call, and adds [its work](wiber_protocol::chat::calls::Answer::cost) to `cost`.
-    pub async fn serve(&self, call: Call, cost: &mut u64) -> Result<Served, CallError> {
-        call.check().map_err(WriteError::Invalid)?;
-        Ok(Served::Reply(match call {
-            Call::Send(message) => return Box::pin(self.send(&message, cost)).await,
+    /// Serves a request, and adds [its work](wiber_protocol::chat::calls::Answer::cost) to `cost`.
+    pub async fn serve(&self, request: Request, cost: &mut u64) -> Result<Response, CallError> {
+        request.check().map_err(WriteError::Invalid)?;
+        Ok(match request {
+            Request::Call(call) => self.serve_call(call, cost).await?,
+            Request::Amend(amendment) => Response::Stored(Box::pin(self.amend(&amendment, cost)).await?),
+            Request::Messages(query) => Response::Messages(Box::pin(self.messages(&query, cost)).await?),
+            Request::Unread(query) => Response::Unread(Box::pin(self.unread(&query, cost)).await?),
+            _ => return Err(WriteError::Invalid(LineError::Unknown).into()),
+        })
+    }
+
+    async fn serve_call(&self, call: Call, cost: &mut u64) -> Result<Response, CallError> {
+        Ok(Response::Reply(match call {
+            Call::Send(message) => {
+                return Ok(Response::Stored(
+                    match Box::pin(self.send(&message, cost)).await? {
+                        Some(stored) => stored,
+                        None => Box::pin(self.send_in_format_6(&message, cost)).await?,
+                    },
+                ));
+            }
             Call::Read {
                 topic,
                 person,

@@ -263,7 +263,10 @@ impl<'a> Reading<'a> {
         // Report the topic's offsets as of this read's first record (`shown`). Records that were published later are
         // not part of this read.
         let mut end = self.shown.unwrap_or_else(|| ReadEnd::from(&unread));
-        for committed in &page {
+        let shown = page.iter().filter(|committed| !self.replica.is_orphan(committed));
+        let mut count = 0;
+        for committed in shown {
+            count += 1;
             yield_if_slice_used().await;
             let before = out.len();
             (self.write)(committed, out);
@@ -277,7 +280,7 @@ impl<'a> Reading<'a> {
             (self.shown, query.end) = (Some(end), end.high_watermark + 1);
         }
         end.next_offset = unread.next_offset();
-        query.continue_after(page.len(), &unread);
+        query.continue_after(count, &unread);
         if !page.is_empty() {
             self.unread = unread;
         }

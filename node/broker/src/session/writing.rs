@@ -12,7 +12,8 @@ use bytes::Bytes;
 use wiber_protocol::{
     chat::{
         conversation::people_of,
-        op::{ChatOp, HEADER_DELETED},
+        message::Event,
+        op::{AmendmentCheck, ChatOp, HEADER_DELETED},
     },
     event::EventKind,
     group_op::{GroupAction, GroupOp},
@@ -80,6 +81,7 @@ pub struct Message {
     /// The job's options. `None` if the message is not a job.
     job_op: Option<Box<JobOp>>,
     pub(super) chat_op: Option<Box<ChatOp>>,
+    pub(super) amendment: Option<Box<AmendmentCheck>>,
     body_bytes: usize,
     body: Bytes,
 }
@@ -168,6 +170,33 @@ impl Session {
 impl Writer {
     /// Checks a message, for [`Self::publish`] or [`Self::publish_all`].
     pub async fn check_message(&self, command: PublishCommand<'_>) -> Result<Message, WriteError> {
+        let header = |wanted: &str| {
+            Some(
+                command
+                    .headers
+                    .iter()
+                    .find(|(name, _)| name == wanted)?
+                    .1
+                    .as_str(),
+            )
+        };
+        let is_amendment = command
+            .id
+            .and_then(|id| Event::find(id, header)?.amended())
+            .is_some();
+        if is_amendment && self.is_chat(command.topic) {
+            return Err(WriteError::Invalid(LineError::Usage(
+                "in a conversation or a room, only an edit or a reaction has this id together with its header",
+            )));
+        }
+        self.check_chat_message(command).await
+    }
+
+    /// Like [`Self::check_message`], but also accepts an edit or a reaction.
+    pub(super) async fn check_chat_message(
+        &self,
+        command: PublishCommand<'_>,
+    ) -> Result<Message, WriteError> {
         let session = &self.session;
         let key = command.options.key.as_deref();
         session.authorize(SubjectUse::publish(command.topic, key)).await?;
@@ -196,6 +225,7 @@ impl Writer {
             options: command.options,
             job_op: None,
             chat_op: None,
+            amendment: None,
             body: Bytes::new(),
         })
     }
@@ -431,6 +461,7 @@ impl Writer {
             with_next,
             job_op: message.job_op,
             chat_op: message.chat_op,
+            amendment: message.amendment,
             ..message.options.into()
         };
         self.add(&message.topic, |stamper, moment, topic| {

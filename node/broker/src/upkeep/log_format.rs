@@ -3,11 +3,9 @@
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use wiber_protocol::chat::op::PARTICIPANTS_FORMAT;
-
 use crate::{
     replica::{Replica, leader::Leader},
-    write::log_format::{Switch, SwitchCause},
+    write::log_format::{Release, Switch, SwitchCause},
 };
 
 /// How often the limits are checked.
@@ -57,18 +55,22 @@ pub enum SwitchError {
     /// Some member is not known to support the format. The text says why.
     #[error("{0}")]
     Blocked(String),
-    #[error("a gateway of 0.4.0 at {0} serves users: upgrade it, and try again three seconds later")]
-    OldGateway(IpAddr),
+    #[error("a gateway of {0} at {1} serves users: upgrade it, and try again six seconds later")]
+    OldGateway(Release, IpAddr),
 }
 
 impl Replica {
-    /// Fails if a gateway of 0.4.0 prevents a switch to the log format `wanted`.
+    /// Fails if a gateway of an earlier release prevents a switch to the log format `wanted`.
     pub(crate) async fn check_old_gateways(&self, wanted: u32) -> Result<(), SwitchError> {
-        if !(self.log_format.current() + 1..=wanted).contains(&PARTICIPANTS_FORMAT) {
-            return Ok(());
-        }
-        let found = self.log_format.old_gateways.find_any(self.started).await;
-        found.map_or(Ok(()), |address| Err(SwitchError::OldGateway(address)))
+        let formats = self.log_format.current() + 1..=wanted;
+        let found = self
+            .log_format
+            .old_gateways
+            .find_blocking(self.started, formats)
+            .await;
+        found.map_or(Ok(()), |(release, address)| {
+            Err(SwitchError::OldGateway(release, address))
+        })
     }
 
     /// Switches the cluster to the log format `wanted`. `command` names the operator's command that asked for the

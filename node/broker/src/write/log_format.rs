@@ -24,7 +24,7 @@ use wiber_storage::Log;
 
 pub(crate) use self::{
     demand::{FormatRequirement, NewTopics, SwitchCause},
-    old_gateways::OldGateways,
+    old_gateways::{OldGateways, Release},
 };
 use wiber_protocol::job::JOBS_FORMAT;
 use wiber_state::State;

@@ -9,6 +9,7 @@ use wiber_client::{Client, Consistency, Queue, Read, ReadError, ReadFrom, Record
 use wiber_protocol::{
     chat::{
         conversation::people_of,
+        message::Event,
         op::{HEADER_DELETED, deleted_offset},
         rooms::MAX_PAGE,
     },
@@ -242,6 +243,8 @@ async fn export_topic(
 fn import_problem(record: &RecordDetails) -> Option<&'static str> {
     if record.more_headers {
         Some("an import will leave out some headers, because only NATS clients can publish them")
+    } else if Event::of_line(record).and_then(Event::amended).is_some() {
+        Some("an import will leave out edits and reactions, because it changes the offsets that they name")
     } else if record.headers.contains_key(HEADER_DELETED) && people_of(&record.topic).is_some() {
         Some("an import will leave out the header wiber-deleted, because a conversation refuses it")
     } else if record.key.as_deref().is_some_and(|key| check_key(key).is_err()) {

@@ -24,10 +24,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use wiber_client::{Client, Discard, TopicAction, TopicChange, TopicChanges, TopicError, TopicPolicy};
 use wiber_protocol::{
-    chat::{
-        conversation::people_of,
-        op::{HEADER_DELETED, deleted_offset},
-    },
+    chat::{conversation::people_of, message::Event, op::HEADER_DELETED},
     config::NodeSpec,
     line::check_topic,
 };
@@ -88,6 +85,8 @@ struct Import {
     /// `read` counts the records that were read. `skipped` counts how many of them an earlier import had already stored.
     read: u64,
     skipped: u64,
+    /// How many of them are edits and reactions, which are left out.
+    amendments: u64,
     /// The records that are not sent yet, with their line numbers and their topics.
     batch: Batch,
     numbers: Vec<u64>,
@@ -160,7 +159,13 @@ async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<(
     ensure!(!import.is_open, "{}", import.truncated_export_error());
     import.finish_topics(&client).await?;
     import.parts.values().try_for_each(TopicImport::check_end)?;
-    let (read, earlier) = (import.read, import.skipped);
+    if import.amendments > 0 {
+        warn(&format!(
+            "left out {} edits and reactions, because an import changes the offsets that they name; the messages have their first text",
+            import.amendments
+        ));
+    }
+    let (read, earlier) = (import.read - import.amendments, import.skipped);
     let skipped = (earlier > 0).then(|| format!("; an earlier import has stored the other {earlier}"));
     print(&format!(
         "imported {} of {read} records{}\n",
@@ -220,13 +225,14 @@ impl Import {
             self.unfinished.extend(create(client, fields.into()).await?);
             return Ok(());
         }
-        // The records get new offsets, so the notice of a deletion would name another message. A gateway's download has
-        // such notices.
+        // The records get new offsets, so an event would name another message. A gateway's download has the notices of
+        // deletions, too.
         let id = fields.get("id").and_then(Value::as_str).unwrap_or_default();
-        let header = fields
-            .get("headers")
-            .and_then(|headers| headers[HEADER_DELETED].as_str());
-        if deleted_offset(id, header).is_some() {
+        if let Some(event) = Event::find(id, |name| fields.get("headers")?[name].as_str()) {
+            if event.amended().is_some() {
+                self.read += 1;
+                self.amendments += 1;
+            }
             return Ok(());
         }
         let topic = fields

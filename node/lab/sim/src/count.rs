@@ -292,6 +292,8 @@ counts! {
     RoomsChanged "rooms: participant or block changed",
     RoomsDeleted "rooms: message deleted",
     RoomsDeletedRepeat "rooms: late repeat of a deleted message stores nothing",
+    RoomsAmended "rooms: edit or reaction acknowledged",
+    RoomsPaged "rooms: page of messages follows from the log",
     RoomsErased "rooms: person erased",
     RoomsErasedAtOnce "rooms: one notice deletes several messages",
     RoomsReloaded "rooms: device subscribes again after an erasure",

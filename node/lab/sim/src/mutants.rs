@@ -215,6 +215,14 @@ fn exposing_room_faults(mutant: Mutant) -> Option<&'static [Fault]> {
         | Mutant::ErasureSparesEarlier
         | Mutant::RecoveryIgnoresErasure
         | Mutant::SubscriberIgnoresErasure
+        | Mutant::OrphansShown
+        | Mutant::TrimLeavesOrphans
+        | Mutant::AmendmentOutlivesTarget
+        | Mutant::OutdatedReactionStored
+        | Mutant::AmendmentsNotSaved
+        | Mutant::MergeKeepsOldReaction
+        | Mutant::HiddenAmendmentShown
+        | Mutant::UnreadEstimated
         | Mutant::RepeatRevivesErased
         | Mutant::AnnouncedTwice
         | Mutant::Breaks(Invariant::Rooms) => &[Fault::Reset],

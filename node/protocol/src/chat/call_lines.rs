@@ -1,9 +1,12 @@
 //! The calls that a backend can also make with a line: `SEND`, `ROOM`, `ROOMS`, `BLOCK`, `UNBLOCK`, `DELETE` and `ERASE`.
+//! `CALL` makes the later calls, with the name and the JSON that they have on the users' port.
 
 use crate::{
     chat::{
         calls::{Call, NewMessage, Position, Reply},
+        data::Data,
         people::push_json,
+        requests::{Request, Response},
         rooms::{DEFAULT_PAGE, Grant},
     },
     line::{
@@ -18,6 +21,7 @@ const USAGE_ROOM: LineError = LineError::Usage(
     "ROOM ADD <room> <person> [--allow <rights>] [--history all|since_joining], ROOM REMOVE <room> <person>, or \
      ROOM LIST <room> [--after <person>] [--limit <n>]",
 );
+const USAGE_CALL: LineError = LineError::Usage("CALL edit|react|messages <JSON object>");
 const USAGE_ROOMS: LineError = LineError::Usage("ROOMS [--after <room>] [--limit <n>]");
 const USAGE_BLOCK: LineError = LineError::Usage("BLOCK <person> <other>, or UNBLOCK <person> <other>");
 const USAGE_DELETE: LineError = LineError::Usage("DELETE <topic> <offset>");
@@ -76,18 +80,18 @@ impl<'a> Words<'a> {
             serde_json::from_str::<serde::de::IgnoredAny>(json).is_ok(),
             self.usage,
         )?;
-        let body = if json.starts_with('"') {
+        let data = if json.starts_with('"') {
             let text: String = serde_json::from_str(json).map_err(|_| LineError::NOT_UTF8)?;
             ensure(!text.trim().is_empty(), LineError::Usage("the message is empty"))?;
-            format!("{person}: {text}")
+            Data::Text(text)
         } else {
-            json.to_owned()
+            Data::Json(json.to_owned())
         };
         Ok(NewMessage {
             topic,
+            body: data.body_from_backend(&person),
             person,
             id,
-            body: body.into(),
             seen: seen.map(|offset| Position {
                 offset,
                 epoch: String::new(),
@@ -173,6 +177,28 @@ pub fn parse(line: &[u8]) -> Result<Call, LineError> {
     };
     expect_no_more_words(words.rest, usage)?;
     call.check().map(|()| call)
+}
+
+/// Parses a line with any of the verbs, including `CALL`. An error is the line with which to answer.
+pub fn parse_request(line: &[u8]) -> Result<Request, String> {
+    let Some(("CALL", rest)) = str::from_utf8(line).ok().map(next_word) else {
+        return parse(line).map(Request::Call).map_err(|error| error.to_string());
+    };
+    let (name, arguments) = next_word(rest);
+    let request = Request::from_json(name, arguments.as_bytes()).ok_or_else(|| USAGE_CALL.to_string())?;
+    request.map_err(|reason| format!("ERR usage: {}", reason.replace(char::is_control, " ")))
+}
+
+/// Appends the answer to `CALL`, with its line end.
+pub fn write_response(response: &Response, out: &mut Vec<u8>) {
+    match response {
+        Response::Reply(reply) => write_reply(reply, out),
+        Response::Failed(failure) => push_fmt(out, format_args!("{failure}\n")),
+        Response::Stored(stored) => push_json(out, "OK result", stored),
+        Response::Messages(page) => push_json(out, "OK result", page),
+        // No line asks for this.
+        Response::Unread(_) => LineError::Unknown.write(out),
+    }
 }
 
 /// Appends the answer to one of these calls, with its line end.

@@ -269,7 +269,8 @@ pub struct Summary {
 /// All that a gateway must tell its users.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// Each change, and whether it is a quiet message.
+    /// Each change of a conversation, and whether it is a quiet message. Those of the kind [`NewsKind::Changed`] can also
+    /// be of a room.
     pub news: Vec<(News, bool)>,
     /// The conversations in `news` as they are now, sorted by topic. Deleted ones are missing.
     pub rows: Vec<Summary>,
@@ -381,9 +382,14 @@ impl Call {
 /// # Panics
 /// If the frame has 4 GiB.
 pub fn put_frame(out: &mut BytesMut, number: u64, content: &impl Wire) {
+    put_frame_with(out, number, |out| content.put(out));
+}
+
+pub(super) fn put_frame_with(out: &mut BytesMut, number: u64, put_content: impl FnOnce(&mut BytesMut)) {
     let start = out.len() + LENGTH_BYTES;
     out.put_u32_le(0);
-    crate::put!(out, number, *content);
+    crate::put!(out, number);
+    put_content(out);
     let length = u32::try_from(out.len() - start).expect("a message has a few MiB at most");
     out[start - LENGTH_BYTES..start].copy_from_slice(&length.to_le_bytes());
 }
@@ -455,10 +461,10 @@ wire! { Compact:
     struct Conversation {
         topic, with, sorted_topic, high_watermark, read, read_by_other, unread, last, room, participants, allow, blocked,
     }
-    struct LastMessage { offset, sender, text, at_ms, logical_time }
+    struct LastMessage { offset, sender, text, at_ms, logical_time; data, encoding, edited }
     struct Changes { news, rows, events, rooms, queues, lost, has_rooms, removals, next }
     struct News { kind, channel, offset, user }
-    enum NewsKind [Message, Read, Deleted, Joined, Left, Blocked, Unblocked]
+    enum NewsKind [Message, Read, Deleted, Joined, Left, Blocked, Unblocked, Changed]
     struct Removal { key, at_ms }
     struct NewsPosition { log_index, removals }
 }

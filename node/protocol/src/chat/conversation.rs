@@ -3,17 +3,18 @@
 
 use std::{borrow::Cow, fmt::Write as _};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
 
 use crate::{
-    chat::grant::RightSet,
+    chat::{data::Data, grant::RightSet},
     line::{Consistency, LineError, decode_header},
     record::MAX_TOPIC_BYTES,
     topic_op::CONVERSATION_PREFIX,
 };
 
-/// The header that names the sender of a message.
-pub const HEADER_SENDER: &str = "sender";
+pub use super::{data::split_sender, op::HEADER_SENDER};
+
 /// The hidden topic that stores read markers in log format 6. Clients cannot access this topic, because its name
 /// contains a space, which is invalid in their commands.
 pub const MARKERS_TOPIC: &str = "read markers";
@@ -25,6 +26,9 @@ pub const DEFAULT_CONVERSATIONS: u64 = 20;
 pub const MAX_CONVERSATIONS: u64 = 200;
 /// Maximum number of markers in one `MARK`, and of people in one `REMOVED`. A longer command is refused.
 pub const MAX_AT_ONCE: usize = 256;
+
+const PREVIEW_CHARS: usize = 200;
+const MAX_LAST_BYTES: usize = 1 << 10;
 
 const BAD_NAME: LineError = LineError::Usage("a person's name has 1 to 244 bytes and no control characters");
 const NAMES_TOO_LONG: LineError = LineError::Usage(
@@ -82,25 +86,6 @@ pub fn side_of(topic: &str, person: &str) -> Option<usize> {
 pub fn sorted_topic(topic: &str) -> Option<String> {
     let [first, second] = people_of(topic)?;
     topic_of(&first, &second).ok().filter(|sorted| sorted != topic)
-}
-
-/// Splits a record's text into the sender and the message. `header` is the record's [`HEADER_SENDER`]. If it is set, it
-/// is the sender. Otherwise the sender comes from a prefix `<name>: ` in the text, but only if that name is one of the
-/// people in `topic`.
-pub fn split_sender<'a>(text: &'a str, topic: &str, header: Option<&'a str>) -> (Option<&'a str>, &'a str) {
-    let behind = |name: &str| text.strip_prefix(name)?.strip_prefix(": ");
-    if let Some(sender) = header {
-        return (header, behind(sender).unwrap_or(text));
-    }
-    let names = topic
-        .strip_prefix(CONVERSATION_PREFIX)
-        .unwrap_or_default()
-        .split(':');
-    let found = names.filter(|name| !name.is_empty()).find_map(|name| {
-        let message = behind(name).or_else(|| behind(&decode_header(name).ok()?))?;
-        Some((Some(&text[..text.len() - message.len() - ": ".len()]), message))
-    });
-    found.unwrap_or((None, text))
 }
 
 /// Returns the key in [`MARKERS_TOPIC`] for one [side](side_of) of a conversation.
@@ -180,9 +165,10 @@ pub struct Conversation {
     pub blocked: bool,
 }
 
-/// The beginning of a conversation's newest message.
+/// A conversation's newest message, or its beginning.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(from = "LastMessageJson")]
 #[non_exhaustive]
 pub struct LastMessage {
     pub offset: u64,
@@ -192,6 +178,72 @@ pub struct LastMessage {
     /// The publish time in cluster time, in Unix milliseconds.
     pub at_ms: i64,
     pub logical_time: u64,
+    /// The whole content, if it has at most 1 KiB as JSON.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<Data>,
+    /// `base64` if `data` stands for bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) encoding: Option<String>,
+    /// The time of the newest edit, whose content `text` and `data` have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub edited: Option<i64>,
+}
+
+#[derive(Deserialize)]
+struct LastMessageJson {
+    offset: u64,
+    sender: Option<String>,
+    text: Option<String>,
+    at_ms: i64,
+    logical_time: u64,
+    #[serde(default, deserialize_with = "given")]
+    data: Option<Box<RawValue>>,
+    encoding: Option<String>,
+    edited: Option<i64>,
+}
+
+/// Deserialises an optional key, so that `null` is a value.
+fn given<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Box::deserialize(from).map(Some)
+}
+
+impl From<LastMessageJson> for LastMessage {
+    fn from(json: LastMessageJson) -> Self {
+        let mut last = Self {
+            offset: json.offset,
+            sender: json.sender,
+            text: json.text,
+            at_ms: json.at_ms,
+            logical_time: json.logical_time,
+            edited: json.edited,
+            ..Self::default()
+        };
+        last.set_data(
+            json.data
+                .and_then(|data| Data::from_json(data.get(), json.encoding.as_deref()).ok()),
+        );
+        last
+    }
+}
+
+impl LastMessage {
+    /// Sets `text` and `data`.
+    pub fn set_content(&mut self, data: Data) {
+        self.text = data
+            .as_text()
+            .map(|text| match text.char_indices().nth(PREVIEW_CHARS) {
+                Some((end, _)) => format!("{}…", &text[..end]),
+                None => text.to_owned(),
+            });
+        let fits =
+            |data: &Data| data.as_bytes().len() <= MAX_LAST_BYTES && data.to_json().len() <= MAX_LAST_BYTES;
+        self.set_data(Some(data).filter(fits));
+    }
+
+    pub(super) fn set_data(&mut self, data: Option<Data>) {
+        self.encoding = data.as_ref().and_then(Data::encoding).map(str::to_owned);
+        self.data = data;
+    }
 }
 
 #[cfg(test)]

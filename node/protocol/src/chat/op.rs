@@ -15,6 +15,8 @@ use crate::{
 pub const PARTICIPANTS_FORMAT: u32 = 7;
 /// The log format from which old messages take no memory.
 pub const HISTORY_FORMAT: u32 = 8;
+/// The header that names the sender of a message.
+pub const HEADER_SENDER: &str = "sender";
 /// A message with this header is never unread, and is never the last line of a conversation.
 pub const HEADER_QUIET: &str = "wiber-quiet";
 /// The notice that a message was deleted has that message's offset in this header. See [`deleted_offset`].
@@ -88,6 +90,18 @@ pub struct Erasure {
     pub earlier: OffsetRuns,
     /// A hash of the erased person's name. The name itself must not stay in the log.
     pub author: u64,
+}
+
+/// What the node has relied on when it checked an edit or a reaction. `apply` refuses the record if that no longer holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AmendmentCheck {
+    /// The index of the log entry that created the topic.
+    pub created: u64,
+    /// Whether the person in the header `sender` acts, and so needs the rights. Otherwise the backend does.
+    pub is_by_sender: bool,
+    pub seen: Option<Seen>,
+    /// The node has seen all reactions of the sender up to this offset.
+    pub reactions_end: Option<u64>,
 }
 
 /// A change that gets no offset.
@@ -193,6 +207,7 @@ wire! { Compact:
         5 => Change(change),
     }
     struct Erasure { earlier, author as Fixed }
+    struct AmendmentCheck { created, is_by_sender, seen, reactions_end }
     enum ChatChange {
         0 => Join { person, grant },
         1 => Leave { person },

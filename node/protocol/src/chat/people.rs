@@ -37,6 +37,8 @@ pub enum NewsKind {
     Left,
     Blocked,
     Unblocked,
+    /// The row of the list has changed without a message, as when messages expire.
+    Changed,
 }
 
 /// A change of a conversation, without the text of any message.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::counts::{Participation, RoomSummary, Tally};
+pub use self::counts::{EXACT_UNREAD, MAX_RUNS, Participation, RoomSummary, Tally};
 pub use crate::chat::grant::{Access, Grant, History, Right, RightSet};
 use crate::{
     codec::Compact,

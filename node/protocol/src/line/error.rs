@@ -29,6 +29,11 @@ impl LineError {
     );
     pub const NOT_IN_BATCH: Self = Self::Usage("a batch contains only PUBLISH commands");
 
+    /// Returns what is wrong, without the start of the reply line.
+    pub fn reason(self) -> String {
+        self.to_string().trim_start_matches("ERR usage: ").to_owned()
+    }
+
     /// Appends the reply line, with its line end.
     pub fn write(self, out: &mut Vec<u8>) {
         out.extend_from_slice(self.to_string().as_bytes());

@@ -4,7 +4,7 @@
 //! extras = flags: varint · [key: bytes] · [expect_key: varint] · [ttl_ms: varint] · [delay_ms: varint]
 //!        · [at_us: zigzag varint] · [log_index: varint · ordinal: varint] · [topic_op]
 //!        · [stream_message] · [stream_op] · [work_op] · [schedule_op] · [original: bytes] · [revocation] · [job_op]
-//!        · [restored] · [chat_op] · [erasure]
+//!        · [restored] · [chat_op] · [erasure] · [amendment]
 //! ```
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use crate::{
-    chat::op::{ChatOp, Erasure, HISTORY_FORMAT, PARTICIPANTS_FORMAT},
+    chat::op::{AmendmentCheck, ChatOp, Erasure, HISTORY_FORMAT, PARTICIPANTS_FORMAT, Seen},
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
     job::WorkerInfo,
     job_op::{JobOp, Terms},
@@ -46,6 +46,7 @@ const FLAG_JOB_OP: u64 = 1 << 15;
 const FLAG_RESTORED: u64 = 1 << 16;
 const FLAG_CHAT_OP: u64 = 1 << 17;
 const FLAG_ERASURE: u64 = 1 << 18;
+const FLAG_AMENDMENT: u64 = 1 << 19;
 
 /// The time at which a delayed record becomes part of its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,6 +105,8 @@ pub struct Extras {
     pub chat_op: Option<Box<ChatOp>>,
     /// Set if the record is a notice that deletes many messages. Needs log format 8.
     pub erasure: Option<Box<Erasure>>,
+    /// Set if the record is an edit or a reaction. Needs log format 8.
+    pub amendment: Option<Box<AmendmentCheck>>,
 }
 
 crate::wire! { Compact: struct Origin { log_index, ordinal } }
@@ -129,6 +132,7 @@ impl Extras {
         restored: None,
         chat_op: None,
         erasure: None,
+        amendment: None,
     };
 
     /// Returns the value for [`super::Record::extras`]: `None` if no field is set.
@@ -170,6 +174,14 @@ impl Extras {
     pub fn may_wait(&self) -> bool {
         self.delay.is_some()
             || (self.releases.is_none() && self.terms().is_some_and(|terms| terms.unique.is_some()))
+    }
+
+    /// Returns what the sender of a message, an edit or a reaction had read.
+    pub fn seen(&self) -> Option<Seen> {
+        match self.chat_op.as_deref() {
+            Some(ChatOp::Send { seen, .. }) => *seen,
+            _ => self.amendment.as_ref()?.seen,
+        }
     }
 
     pub fn timing(&self) -> Option<&Timing> {
@@ -242,6 +254,7 @@ impl Extras {
             .max(self.restored.as_ref().map_or(0, |_| RESTORE_FORMAT))
             .max(self.chat_op.as_ref().map_or(0, |_| PARTICIPANTS_FORMAT))
             .max(self.erasure.as_ref().map_or(0, |_| HISTORY_FORMAT))
+            .max(self.amendment.as_ref().map_or(0, |_| HISTORY_FORMAT))
     }
 
     /// Encodes the fields in the oldest log format that can store them, so the bytes are the same before and after the
@@ -273,6 +286,7 @@ impl Extras {
             (FLAG_RESTORED, self.restored.is_some()),
             (FLAG_CHAT_OP, self.chat_op.is_some()),
             (FLAG_ERASURE, self.erasure.is_some()),
+            (FLAG_AMENDMENT, self.amendment.is_some()),
         ];
 
         put_varint(
@@ -325,12 +339,15 @@ impl Extras {
         if let Some(erasure) = &self.erasure {
             erasure.put(out);
         }
+        if let Some(check) = &self.amendment {
+            check.put(out);
+        }
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let flags = reader.varint("record extras")?;
         let has = |flag| flags & flag != 0;
-        if flags >= FLAG_ERASURE << 1 || (has(FLAG_DELAY) && has(FLAG_AT)) {
+        if flags >= FLAG_AMENDMENT << 1 || (has(FLAG_DELAY) && has(FLAG_AT)) {
             return Err(DecodeError::unknown("record extras", flags));
         }
         let key = has(FLAG_KEY).then(|| reader.string("record key")).transpose()?;
@@ -379,6 +396,9 @@ impl Extras {
                 .transpose()?,
             erasure: has(FLAG_ERASURE)
                 .then(|| reader.get("erasure").map(Box::new))
+                .transpose()?,
+            amendment: has(FLAG_AMENDMENT)
+                .then(|| reader.get("amendment").map(Box::new))
                 .transpose()?,
         })
     }

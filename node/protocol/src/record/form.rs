@@ -6,6 +6,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::{Extras, Record};
 use crate::{
+    chat::op::{HEADER_QUIET, HEADER_SENDER},
     codec::{DecodeError, Reader, put_bytes, put_varint, unzigzag, varint_len, zigzag},
     group_op::GroupOp,
     revocation::Sender,
@@ -233,24 +234,37 @@ pub(super) fn read_record_with(
     })
 }
 
-/// Skips the fields between a record's Lamport time and its body. Returns false, and skips nothing, if the record has
-/// extras or changes a group.
+/// What skimming learns of a record's headers and extras.
+pub(super) struct Skipped {
+    /// Whether the record has no extras and changes no group. Only then has the reader reached the body.
+    pub is_plain: bool,
+    /// See [`super::Undecoded::may_concern_chat`].
+    pub may_concern_chat: bool,
+}
+
+/// Skips a record's headers, and all further fields before the body of a plain record.
 #[inline]
-pub(super) fn skip_to_plain_body(reader: &mut Reader, flags: u8) -> Result<bool, DecodeError> {
-    if flags & (FLAG_EXTRAS | FLAG_GROUP_OP) != 0 {
-        return Ok(false);
+pub(super) fn skip_to_plain_body(reader: &mut Reader, flags: u8) -> Result<Skipped, DecodeError> {
+    let is_plain = flags & (FLAG_EXTRAS | FLAG_GROUP_OP) == 0;
+    let mut may_concern_chat = false;
+    for _ in 0..reader.count("record headers")? {
+        let len = reader.count("header key")?;
+        let is_named = |name: &str| len == name.len() && reader.starts_with(name.as_bytes());
+        may_concern_chat |= is_named(HEADER_QUIET) || !is_plain && is_named(HEADER_SENDER);
+        reader.skip("header key", len)?;
+        let len = reader.count("header value")?;
+        reader.skip("header value", len)?;
     }
-    for _ in 0..2 * reader.count("record headers")? {
-        let len = reader.count("header")?;
-        reader.skip("header", len)?;
-    }
-    if flags & FLAG_EXPECT != 0 {
+    if is_plain && flags & FLAG_EXPECT != 0 {
         reader.varint("record expectation")?;
     }
-    if flags & FLAG_SENDER != 0 {
+    if is_plain && flags & FLAG_SENDER != 0 {
         Sender::read(reader)?;
     }
-    Ok(true)
+    Ok(Skipped {
+        is_plain,
+        may_concern_chat,
+    })
 }
 
 fn read_name(reader: &mut Reader, what: &'static str, names: &[Arc<str>]) -> Result<Arc<str>, DecodeError> {

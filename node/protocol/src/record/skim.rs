@@ -35,6 +35,8 @@ pub struct Undecoded {
     pub corrected_us: i64,
     /// The record's byte range in the batch.
     pub bytes: Range<usize>,
+    /// Whether the record is quiet, or has both a sender and extras.
+    pub may_concern_chat: bool,
     /// The size of the body, unless the record has extras or changes a group.
     plain_body_len: Option<usize>,
 }
@@ -176,7 +178,7 @@ impl Skimmed {
             let corrected_us = ts_us.wrapping_add(unzigzag(reader.varint("record corrected ts")?));
             reader.varint("record error bound")?;
             let lamport = reader.varint("record lamport")?;
-            let is_plain = skip_to_plain_body(&mut reader, flags)?;
+            let skipped = skip_to_plain_body(&mut reader, flags)?;
             let rest = reader.remaining().checked_sub(behind).unwrap_or(usize::MAX);
             reader.skip("record", rest)?;
             visit(Undecoded {
@@ -185,7 +187,8 @@ impl Skimmed {
                 corrected_us,
                 lamport,
                 bytes: position..self.bytes.len() - behind,
-                plain_body_len: is_plain.then_some(rest),
+                may_concern_chat: skipped.may_concern_chat,
+                plain_body_len: skipped.is_plain.then_some(rest),
             });
         }
         Ok(count)

@@ -10,7 +10,21 @@ if _sys.version_info < (3, 10):  # noqa: UP036
     raise ImportError(f"Wiber needs Python 3.10 or later, and {_sys.executable} is {_sys.version.split()[0]}.")
 
 from . import outbox, released
-from .forms.chat import ChatMessage, Conversation, Erased, LastMessage, Page, Participant, ParticipantPage, Room, Sent
+from .forms.chat import (
+    Amended,
+    ChatMessage,
+    Conversation,
+    Erased,
+    LastMessage,
+    MessagePage,
+    Page,
+    Participant,
+    ParticipantPage,
+    Reaction,
+    Room,
+    Sent,
+    ShownMessage,
+)
 from .forms.errors import (
     Conflict,
     Defer,
@@ -55,6 +69,7 @@ from .workers.tasks import AsyncTask, Task, TaskCall, TaskOptions
 from .workers.worker import Worker, WorkerOptions
 
 __all__ = [
+    "Amended",
     "AsyncTask",
     "Attempt",
     "Chat",
@@ -79,6 +94,7 @@ __all__ = [
     "JobSummary",
     "LastMessage",
     "Message",
+    "MessagePage",
     "Middleware",
     "NewJob",
     "NotPermitted",
@@ -88,6 +104,7 @@ __all__ = [
     "ParticipantPage",
     "Published",
     "Queue",
+    "Reaction",
     "Record",
     "Refused",
     "Reject",
@@ -98,6 +115,7 @@ __all__ = [
     "Schedule",
     "ScheduleRun",
     "Sent",
+    "ShownMessage",
     "Skipped",
     "Sleeping",
     "Steered",

@@ -1,16 +1,20 @@
 /** Job queues and a replicated log. All times are milliseconds. */
 
 export type {
+  Amended,
   ChatMessage,
   Conversation,
   Erased,
   LastMessage,
   MessageJob,
+  MessagePage,
   Page,
   Participant,
+  Reaction,
   Right,
   Room,
   Sent,
+  ShownMessage,
 } from "./forms/chat.js";
 export { conversation } from "./forms/conversation.js";
 export * from "./forms/errors.js";
@@ -44,7 +48,14 @@ export type {
 export type { Schedule, ScheduleOptions, ScheduleRun } from "./jobs/schedules.js";
 export type { Schema } from "./jobs/schema.js";
 export type { AnyTask, Task, TaskJobOptions, TaskOptions } from "./jobs/task.js";
-export { Chat, type PageOptions, type ParticipantOptions, type SendOptions } from "./messages/chat.js";
+export {
+  type ChangeOptions,
+  Chat,
+  type MessagesOptions,
+  type PageOptions,
+  type ParticipantOptions,
+  type SendOptions,
+} from "./messages/chat.js";
 export { Client, type ClientOptions, defaultClient, type Published } from "./messages/client.js";
 export { type SubscribeOptions, Subscription } from "./messages/subscription.js";
 export { type UserCall, type UserTokenOptions, userToken } from "./messages/token.js";

@@ -8,16 +8,16 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 use wiber_broker::{
-    CallError, Calls, Served, Session, WriteError, budget::input::MemoryPermit,
-    platform::pauses::yield_if_slice_used,
+    CallError, Calls, Session, WriteError, budget::input::MemoryPermit, platform::pauses::yield_if_slice_used,
 };
 use wiber_protocol::{
     chat::{
         call_lines,
-        calls::{ACCEPTED, Answer, Call, Reply, put_frame, take_frame},
+        calls::{ACCEPTED, Call, Reply, put_frame, take_frame},
+        requests::{Answered, Cause, Failure, Request, Response},
     },
     codec::Reader,
-    line::{InputLimits, LineError},
+    line::{self, InputLimits, LineError},
 };
 
 use super::{Disconnected, FLUSH_BYTES, Responder};
@@ -36,13 +36,20 @@ struct Ended {
     number: u64,
     bytes: usize,
     cost: u64,
-    result: Result<Served, CallError>,
+    result: Result<Response, CallError>,
+    /// For a client of 0.5.0, the id of the message that it has sent, or an empty text.
+    older_client: Option<String>,
 }
 
 async fn run(calls: &Calls, number: u64, mut frame: Reader, bytes: usize) -> Ended {
     let mut cost = 0;
-    let result = match frame.get("call") {
-        Ok(call) => calls.serve(call, &mut cost).await,
+    let mut older_client = None;
+    let result = match frame.get::<Request>("call") {
+        Ok(request) if Request::is_from_older_client(&frame) => {
+            older_client = Some(request.stored_id().unwrap_or_default().to_owned());
+            Box::pin(calls.serve_older_client(request, &mut cost)).await
+        }
+        Ok(request) => calls.serve(request, &mut cost).await,
         // A later version may have more calls.
         Err(_) => Err(WriteError::Invalid(LineError::Unknown).into()),
     };
@@ -51,7 +58,21 @@ async fn run(calls: &Calls, number: u64, mut frame: Reader, bytes: usize) -> End
         bytes,
         cost,
         result,
+        older_client,
     }
+}
+
+/// Returns a response in the form of 0.5.0, which has lines for outcomes. `id` is that of the request's message.
+fn as_released(response: Response, id: &str) -> Response {
+    Response::Reply(match response {
+        Response::Stored(stored) => Reply::Line(stored.line(id)),
+        Response::Failed(Failure {
+            cause: Cause::Declined(cause),
+            ..
+        }) => Reply::Declined(cause),
+        Response::Failed(failure) => Reply::Line(failure.line),
+        response => return response,
+    })
 }
 
 struct Frames<'a> {
@@ -120,16 +141,18 @@ impl Responder<'_> {
                 ended = running.next(), if !running.is_empty() => ended,
             };
             let (mut answers, leader) = (BytesMut::new(), calls.other_leader());
-            while let Some(Ended {
-                number,
-                bytes,
-                cost,
-                result,
-            }) = ended.take()
-            {
-                running_bytes -= bytes;
-                let (leader, reply) = (leader.clone(), self.reply_to_call(result));
-                put_frame(&mut answers, number, &Answer { leader, cost, reply });
+            while let Some(call) = ended.take() {
+                running_bytes -= call.bytes;
+                let mut response = self.response_to(call.result);
+                if let Some(id) = &call.older_client {
+                    response = as_released(response, id);
+                }
+                let answer = Answered {
+                    leader: leader.clone(),
+                    cost: call.cost,
+                    response,
+                };
+                put_frame(&mut answers, call.number, &answer);
                 if answers.len() < FLUSH_BYTES {
                     ended = running.next().now_or_never().flatten();
                 }
@@ -138,26 +161,42 @@ impl Responder<'_> {
         }
     }
 
-    pub(super) async fn answer_call(&mut self, call: Call) -> Result<(), Disconnected> {
+    pub(super) async fn answer_call(&mut self, request: Request) -> Result<(), Disconnected> {
         let calls = self.session.calls(self.pages.account.clone());
-        let result = self.wait(calls.serve(call, &mut 0)).await?;
+        let sent_id = match &request {
+            Request::Call(Call::Send(message)) => Some(message.id.clone()),
+            _ => None,
+        };
+        let result = self.wait(calls.serve(request, &mut 0)).await?;
         let mut earlier = std::mem::take(&mut self.out);
-        call_lines::write_reply(&self.reply_to_call(result), &mut earlier);
+        let mut response = self.response_to(result);
+        if let Some(id) = &sent_id {
+            response = as_released(response, id);
+        }
+        call_lines::write_response(&response, &mut earlier);
         self.out = earlier;
         Ok(())
     }
 
-    /// Uses the empty output buffer to format the lines that other commands get, too.
-    fn reply_to_call(&mut self, result: Result<Served, CallError>) -> Reply {
-        match result {
-            Ok(Served::Reply(reply)) => return reply,
-            Err(CallError::Declined(cause)) => return Reply::Declined(cause),
-            Ok(Served::Sent(named, result)) => self.answer_publishes(&named, &[], result),
-            Err(CallError::Write(error)) => self.out = refusals::write_error_line(error),
-            Err(CallError::Other(error)) => self.refuse_storing(error, "not_stored", "a user's channel"),
+    /// Uses the empty output buffer to format the error lines that other commands get, too.
+    fn response_to(&mut self, result: Result<Response, CallError>) -> Response {
+        let error = match result {
+            Ok(response) => {
+                self.listed.facts.lock().sent += u64::from(matches!(response, Response::Stored(_)));
+                return response;
+            }
+            Err(error) => error,
+        };
+        let cause = error.cause(|| self.session.limits());
+        match error {
+            CallError::Declined(cause) => return cause.into(),
+            CallError::IdConflict(id) => self.out = refusals::line(line::Reply::IdConflict { id: &id }),
+            CallError::Unstored(unstored) => self.answer_publishes(&unstored.0, &[], unstored.1),
+            CallError::Write(error) => self.out = refusals::write_error_line(error),
+            CallError::Other(error) => self.refuse_storing(error, "not_stored", "a user's channel"),
         }
         let line = String::from_utf8_lossy(self.out.trim_ascii_end()).into_owned();
         self.out.clear();
-        Reply::Line(line)
+        Response::Failed(Failure { cause, line })
     }
 }

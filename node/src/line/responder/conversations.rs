@@ -46,8 +46,8 @@ impl Responder<'_> {
             NotStored::NoParticipant => LineError::NOT_A_PARTICIPANT.write(&mut self.out),
             NotStored::Unconfirmed => Reply::TimeoutWaitingCommit.write(&mut self.out),
             NotStored::NoMemory(reason) => refusals::write_memory_refusal(&reason, &mut self.out),
-            NotStored::Refused(reason) => {
-                let text = &format!("{code} {reason}");
+            NotStored::Refused(_) | NotStored::NoRoom | NotStored::AtLimit(_) => {
+                let text = &format!("{code} {error}");
                 Reply::Refused { text }.write(&mut self.out);
             }
         }

@@ -1,5 +1,6 @@
 //! Applies what happens in conversations and rooms.
 
+mod amendments;
 mod deleting;
 mod markers;
 mod participants;

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use wiber_protocol::{codec::Compact, wire, wire_with};
 
-pub(crate) use self::ranges::Ranges;
+pub(crate) use self::ranges::{CountBounds, Ranges};
 use crate::mutant::{self, Mutant};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -124,6 +124,12 @@ impl Participant {
     /// Returns the person's messages after the marker that are not quiet.
     pub(crate) fn own_messages(&self) -> Option<&Ranges> {
         self.own.as_ref().map(|own| &own.ordinary)
+    }
+
+    /// Returns whether the person can have sent a message at any of `offsets`, as far as the marker tells.
+    pub(crate) fn may_have_sent(&self, offsets: &Range<u64>) -> bool {
+        let is_own = |own: &OwnMessages| own.ordinary.may_overlap(offsets) || own.quiet.may_overlap(offsets);
+        offsets.start <= self.read || self.own.as_deref().is_some_and(is_own)
     }
 
     pub(crate) fn range_count(&self) -> usize {

@@ -21,7 +21,7 @@ type Entry = (u64, Reverse<u64>, Arc<str>);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConversationIndex {
     all: BTreeSet<Entry>,
-    /// Those with records after the person's marker. The sum of a person's unread messages visits only these.
+    /// Those with a message that is not quiet after the person's marker. The sum of a person's unread messages visits only these.
     unread: BTreeSet<Entry>,
 }
 
@@ -38,9 +38,10 @@ impl Places {
         if !name.starts_with(CONVERSATION_PREFIX) || !topic.exists() {
             return Self::default();
         }
+        let last_line = topic.last_line().unwrap_or(0);
         Self {
             listed: Some(Reverse(topic.listed_index())),
-            may_have_unread: topic.markers().map(|read| topic.next_stored(read + 1).is_some()),
+            may_have_unread: topic.markers().map(|read| read < last_line),
         }
     }
 

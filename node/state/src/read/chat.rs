@@ -2,7 +2,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use wiber_protocol::chat::rooms::{Right, RoomChange, RoomEvent, RoomSummary};
+use wiber_protocol::{
+    chat::{
+        conversation::people_of,
+        message::Event,
+        rooms::{Right, RoomChange, RoomEvent, RoomSummary},
+    },
+    record::Record,
+};
 
 use crate::State;
 
@@ -23,6 +30,20 @@ impl State {
             summary,
             topic.last_line_before(high_watermark + 1, &room.quiet.offsets),
         ))
+    }
+
+    /// Returns whether a topic is a conversation or a room.
+    pub fn is_chat(&self, name: &str) -> bool {
+        self.rooms.is_room(name) || people_of(name).is_some() && !self.is_queue(name)
+    }
+
+    /// Returns whether `record` is an edit or a reaction whose message is gone. No read may return it.
+    pub fn is_orphan(&self, record: &Record) -> bool {
+        Event::of(record).is_some_and(|event| {
+            self.topics
+                .get(&record.topic)
+                .is_some_and(|topic| topic.is_orphan(event))
+        })
     }
 
     /// Returns [`wiber_protocol::line::RecordDetails::access_index`] for the records of a room.
@@ -60,7 +81,7 @@ impl State {
         (people, large)
     }
 
-    /// Returns the log index by which a person's list sorts a room, and whether the room has records after their marker.
+    /// Returns the log index by which a person's list sorts a room, and whether its last line is after their marker.
     /// `None` if the person may not list the room.
     pub fn room_place(&self, name: &str, person: &str) -> Option<(u64, bool)> {
         let row = (self.rooms.rows.get(name, person)).filter(|row| row.grant.allow.has(Right::Subscribe))?;
@@ -68,7 +89,7 @@ impl State {
         let index = room.quiet.listed_index.unwrap_or(topic.last_log_index);
         Some((
             index.max(row.joined_index),
-            row.participant.read < topic.high_watermark,
+            topic.last_line_before(u64::MAX, &room.quiet.offsets) > Some(row.participant.read),
         ))
     }
 }

@@ -345,6 +345,7 @@ impl Topic {
         let mut dropped =
             (rare.table.as_mut()).map_or_else(Vec::new, |table| std::mem::take(&mut table.dropped));
         dropped.extend(std::mem::take(&mut rare.cut_offsets));
+        self.note_lost_targets(&dropped);
         dropped
     }
 
@@ -366,6 +367,7 @@ impl Topic {
         self.set_settings(None);
         self.forget_ended();
         self.participants = None;
+        self.amendments = None;
         let rare = self.rare_mut();
         rare.generation += 1;
         rare.uncounted_ms = None;

@@ -5,6 +5,7 @@ use std::ops::Range;
 use wiber_protocol::{
     chat::{
         conversation::{HEADER_SENDER, people_of},
+        message::{AMENDMENTS_FORMAT, Event},
         op::{HEADER_QUIET, PARTICIPANTS_FORMAT},
         rooms::Tally,
     },
@@ -44,17 +45,11 @@ impl Topic {
         (self.participants.as_ref()).map_or([0; 2], |all| all.rows.each_ref().map(|row| row.read))
     }
 
-    /// Counts the messages after the offset `read` that are unread for one side.
-    pub fn unread(&self, side: usize, read: u64) -> u64 {
-        let skipped = self.participants.as_ref().map_or(0, |all| {
-            let sets = all.rows[side]
-                .own_messages()
-                .into_iter()
-                .chain([&all.quiet.offsets]);
-            sets.map(|set| set.count_from(read + 1, |range| self.count(range)))
-                .sum()
-        });
-        self.count(read + 1..u64::MAX) - skipped
+    /// Returns the row of one side of a conversation, and the quiet offsets that somebody has not read.
+    pub(crate) fn participant(&self, side: usize) -> Option<(&Participant, &Ranges)> {
+        self.participants
+            .as_ref()
+            .map(|all| (&all.rows[side], &all.quiet.offsets))
     }
 
     /// Describes the stored messages after the offset `after` that are not in `quiet`.
@@ -63,7 +58,8 @@ impl Topic {
             covered: self.high_watermark + 1,
             ..Tally::default()
         };
-        let (mut skipped, mut visited) = (quiet.exact().rev().peekable(), 0);
+        let mut skipped = quiet.exact().rev().peekable();
+        let mut visited = 0;
         for _ in 0..MAX_TALLY_STEPS {
             let Some(mut stored) = self
                 .stored_range_before(tally.covered)
@@ -88,9 +84,8 @@ impl Topic {
             }
             (tally.covered, visited) = (stored.start, visited + stored.end - stored.start);
         }
-        let below = |range: Range<u64>| range.end.min(tally.covered).saturating_sub(range.start);
-        tally.older =
-            (self.records() - visited).saturating_sub(quiet.count_from(self.log_start_offset, below));
+        let older_quiet = quiet.count(&(0..tally.covered), |part| self.count(part));
+        tally.older = self.records() - visited - older_quiet.least;
         tally
     }
 
@@ -140,6 +135,7 @@ impl Topic {
     }
 
     /// Like [`Self::add`]. From log format 7 on, a conversation also notes the sender, and whether the message is quiet.
+    /// Any topic notes an edit or a reaction.
     pub(crate) fn add_in_format(&mut self, record: &Record, arrival: Arrival, format: Format) -> bool {
         if format.at_least(PARTICIPANTS_FORMAT)
             && let Some(people) = people_of(&record.topic)
@@ -151,6 +147,15 @@ impl Topic {
             }
             all.quiet
                 .add(offset, record.header(HEADER_QUIET).is_some(), last_index);
+        }
+        let extras = record.extras();
+        if (extras.amendment.is_some() || extras.restored.is_some() && format.at_least(AMENDMENTS_FORMAT))
+            && let Some(event) = Event::of(record)
+            && event
+                .amended()
+                .is_some_and(|target| target <= self.high_watermark)
+        {
+            self.add_amendment(event);
         }
         self.add(record, arrival)
     }

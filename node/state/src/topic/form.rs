@@ -4,7 +4,8 @@
 //! length.
 //!
 //! ```text
-//! topic = created_index · high_watermark · log_start_offset · last_log_index · flags u8
+//! topic = [marker · amendments]
+//!       · created_index · high_watermark · log_start_offset · last_log_index · flags u8
 //!       · [settings] · [generation · deleted_ms option] · [uncounted_ms] · [ends] · [participants] · [table]
 //!       · [segment from which on the new spans replace the earlier ones]
 //!       · bytes of the first span · count · { new span: first · count · bytes · clock_ms · segment }*
@@ -28,6 +29,8 @@ use crate::{
     mutant::{self, Mutant},
 };
 
+/// No log entry has this index.
+const AMENDMENTS_MARKER: u64 = u64::MAX;
 const HAS_SETTINGS: u8 = 1;
 const WAS_DELETED: u8 = 2;
 const HAS_TABLE: u8 = 4;
@@ -68,12 +71,20 @@ impl Topic {
             .map_or(0, |table| table.records() * 16 + table.key_bytes());
         let lists = self.spans.len() * 24
             + self.copied_runs().len() * 10
+            + usize::from(self.has_amendments()) * 48
             + self.participants.as_ref().map_or(0, |rows| rows.encoded_bytes())
             + self.deletion_counts().map_or(0, DeletionCounts::encoded_bytes);
         (48 + self.effective_settings().description.len() + lists) as u64 + table
     }
 
     pub(crate) fn put(&self, out: &mut BytesMut, since: EncodingBaseline) {
+        if let Some(amendments) = self
+            .amendments
+            .as_ref()
+            .filter(|_| !mutant::is_broken(Mutant::AmendmentsNotSaved))
+        {
+            put!(out, AMENDMENTS_MARKER, **amendments);
+        }
         put!(out, self.created_index, self.high_watermark);
         put!(out, self.log_start_offset, self.last_log_index);
         let participants =
@@ -164,10 +175,16 @@ impl Topic {
 
     /// Applies the changes that [`Self::put`] wrote. Returns the newest range that they list.
     pub(crate) fn read_changes(&mut self, reader: &mut Reader) -> Result<Option<SegmentRange>, DecodeError> {
-        let created_index = reader.varint("topic creation")?;
+        let mut created_index = reader.varint("topic creation")?;
+        let mut amendments = None;
+        if created_index == AMENDMENTS_MARKER {
+            amendments = Some(Box::new(reader.get("amendments")?));
+            created_index = reader.varint("topic creation")?;
+        }
         if created_index != self.created_index {
             *self = Self::new(created_index);
         }
+        self.amendments = amendments;
         self.high_watermark = reader.varint("topic high watermark")?;
         let start = reader.varint("topic start")?;
         self.last_log_index = reader.varint("topic last index")?;

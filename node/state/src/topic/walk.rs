@@ -40,6 +40,14 @@ impl Topic {
         whole.into_iter().chain(parts.into_iter().flatten())
     }
 
+    /// Returns the stored ones of `offsets`, as ranges that may touch.
+    pub fn stored_ranges(&self, offsets: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        let later = self.stored_from(offsets.start).map(|stored| stored.offsets);
+        later.map_while(move |stored| {
+            (stored.start < offsets.end).then(|| stored.start..stored.end.min(offsets.end))
+        })
+    }
+
     /// Returns the offset of each stored record from `offset` on, with the record's row in the topic's table if it has
     /// one.
     pub(crate) fn records_from(&self, offset: u64) -> impl Iterator<Item = (u64, Option<Row<'_>>)> {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
-use wiber_protocol::topic_op::CONVERSATION_PREFIX;
+use wiber_protocol::{topic_op::CONVERSATION_PREFIX, upkeep::OrphanStep};
 
 use super::{Topics, is_hidden, summary::SummaryRow};
 use crate::{
@@ -46,6 +46,14 @@ impl Topics {
         dropped
     }
 
+    /// Applies a step of deleting a topic's orphans, which count as cancelled.
+    pub(crate) fn delete_orphans(&mut self, step: &OrphanStep, log_index: u64) {
+        let deleted = self.edit_as_cancellation(&step.topic, |topic| topic.delete_orphans(step, log_index));
+        if !deleted.is_empty() {
+            self.losses.entry(step.topic.clone()).or_default().extend(deleted);
+        }
+    }
+
     fn edit_with_cause<T>(
         &mut self,
         cause: DeletionCause,
@@ -83,12 +91,16 @@ impl Topics {
         if topic.log_start_offset > start && !is_hidden(name) {
             self.trims.record_trim(name);
         }
+        let has_shrunk = topic.log_start_offset > start || !dropped.is_empty();
+        if has_shrunk && cause != DeletionCause::Consumption && self.shrunk.last() != Some(name) {
+            self.shrunk.push(name.clone());
+        }
         let is_reviewed = if self.notes_causes {
             cause != DeletionCause::Consumption
         } else {
             topic.settings().is_some()
         };
-        if (topic.log_start_offset > start || !dropped.is_empty()) && is_reviewed {
+        if has_shrunk && is_reviewed {
             self.losses.entry(name.clone()).or_default().extend(dropped);
         }
         result
@@ -185,6 +197,7 @@ impl Topics {
         {
             let has_finished = work.try_spend(WorkBudget::SEARCH_COST)
                 && (self.summary).edit(&name, topic, |topic| topic.expire_some(last_index, work));
+            self.shrunk.push(name);
             if !has_finished {
                 return false;
             }

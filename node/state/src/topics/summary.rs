@@ -46,6 +46,7 @@ pub(super) struct SummaryRow {
     result_ms: Option<u64>,
     retention_index: Option<u64>,
     merged: Option<Deleter>,
+    may_have_orphans: bool,
     /// The index of the last log entry that wrote to the topic. `None` for a deleted or hidden topic.
     written: Option<Reverse<u64>>,
     listed: Places,
@@ -67,6 +68,8 @@ pub(super) struct Summary {
     pub retained: BTreeSet<(u64, Arc<str>)>,
     /// The topics whose oldest span is merged, although something could delete a part of it.
     pub merged: BTreeSet<(Deleter, Arc<str>)>,
+    /// The topics that [may have orphans](Topic::may_have_orphans).
+    pub orphaned: BTreeSet<((), Arc<str>)>,
     /// The topics whose records expire, by the time of the next expiry.
     pub due: BTreeSet<(u64, Arc<str>)>,
     /// The topics whose records expire by cluster time, sorted by their next expiry.
@@ -138,6 +141,7 @@ impl SummaryRow {
                 Some(_) if topic.has_age_or_size_limit() => Some(Deleter::OwnLimits),
                 _ => None,
             },
+            may_have_orphans: topic.may_have_orphans(),
             listed: Places::of(name, topic),
             written: (topic.exists() && !is_hidden(name)).then_some(Reverse(topic.last_log_index)),
         }
@@ -167,6 +171,12 @@ impl Summary {
         self.totals.replace_share(old.totals, new.totals);
         reindex(&mut self.retained, name, old.retention_index, new.retention_index);
         reindex(&mut self.merged, name, old.merged, new.merged);
+        reindex(
+            &mut self.orphaned,
+            name,
+            old.may_have_orphans.then_some(()),
+            new.may_have_orphans.then_some(()),
+        );
         reindex(
             &mut self.due,
             name,

@@ -44,7 +44,7 @@ const SHOWN_SUBJECTS: [&str; 4] = [
 ];
 
 /// The names of the fields whose values can contain a part of a message, or a secret.
-const SECRET_NAMES: &str = "filter_subject filter_subjects find headers key keys lane message_id password subject text ticket token unique";
+const SECRET_NAMES: &str = "data filter_subject filter_subjects find headers key keys lane message_id password subject text ticket token unique";
 
 /// Who has sent a request, and from where.
 #[derive(Clone, Debug, Default)]

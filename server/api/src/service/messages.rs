@@ -39,7 +39,7 @@ pub struct PublishReport {
 }
 
 /// A record of a topic, as the REST history and the WebSockets return it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageView {
     /// `HISTORY` for a record from the history, `MSG` for a record from a subscription.
@@ -70,6 +70,19 @@ pub struct MessageView {
     /// the notice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletes: Option<u64>,
+    /// Only present for a record that changes an earlier message: `deleted`, `edited` or `reacted`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event: Option<String>,
+    /// The offset of that message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<u64>,
+}
+
+impl MessageView {
+    /// Returns whether the record changes an earlier message, instead of being one.
+    pub fn is_event(&self) -> bool {
+        self.deletes.or(self.target).is_some()
+    }
 }
 
 /// The newest messages of a conversation, and whether they come from a strong or a local read.

@@ -200,6 +200,26 @@ fn a_notice_removes_its_message_from_the_feed_and_from_pages_that_were_loaded_be
 }
 
 #[test]
+fn a_notice_removes_the_edits_of_its_message_from_the_feed() {
+    let feed = feed();
+    let push_event = |offset: u64, kind: message::EventKind| {
+        let mut details = Box::<RecordDetails>::default();
+        details.line.offset = offset;
+        details.line.id = format!("{}2", kind.id_prefix());
+        details
+            .line
+            .headers
+            .extend(message::Event { kind, target: 2 }.headers());
+        feed.push(offset, Record::new(details, None));
+    };
+    (1..=3).for_each(|offset| push(&feed, offset, None));
+    push_event(4, message::EventKind::Edited);
+    push(&feed, 5, None);
+    push_event(6, message::EventKind::Deleted);
+    assert_eq!(feed.0.lock().first, 5);
+}
+
+#[test]
 fn the_notice_of_an_erasure_removes_all_records_from_the_feed_and_from_earlier_pages() {
     let feed = feed();
     (1..=10).for_each(|offset| push(&feed, offset, None));

@@ -22,7 +22,7 @@ use super::{
 use crate::{
     SubscribedFeed,
     event::Event,
-    feed::{EndReason, FeedCursor, NextStep},
+    feed::{EndReason, FeedCursor, NextStep, message_of},
 };
 
 /// A reader that is more than this many records behind gets a lag notice, at most once per `LAG_INTERVAL`. Nodes send
@@ -69,7 +69,8 @@ impl FeedReader {
     ) -> Poll<Result<Event, EndReason>> {
         loop {
             if let Some(record) = self.page.as_mut().and_then(|page| page.records.next()) {
-                if wanted.sharing == Sharing::Topic && self.seat.may_be_deleted(record.offset, self.page_end)
+                if wanted.sharing == Sharing::Topic
+                    && self.seat.may_be_deleted(message_of(&record), self.page_end)
                 {
                     (self.page, self.seat.position) = (None, record.offset);
                     continue;

@@ -3,13 +3,13 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use serde_json::{Value, json};
-use wiber_client::Published;
+use serde_json::{Value, json, value::RawValue};
 use wiber_protocol::chat::{
     calls::{Position, Start},
     conversation::DEFAULT_CONVERSATIONS,
+    data::{Data, parse_portable_json},
+    requests::{Request, Stored},
     rooms::DEFAULT_PAGE,
 };
 
@@ -19,16 +19,12 @@ use crate::{
     app_port::{
         limits::RefusingRateLimit,
         news::Row,
-        payload::{Payload, parse_portable_json, stored_publication},
+        publication::stored_publication,
         refusal::Refusal,
         rights::GUARDED_CALLS,
         store::SendOptions,
         user::User,
-        wire::{
-            Codec,
-            command::{Rpc, raw_json},
-            reply::Publication,
-        },
+        wire::{Codec, command::Rpc, reply::Publication},
     },
 };
 
@@ -42,8 +38,7 @@ const MAX_ERROR_CHARS: usize = 200;
 struct SendCall {
     channel: String,
     id: String,
-    #[serde(deserialize_with = "raw_json")]
-    data: Vec<u8>,
+    data: Box<RawValue>,
     encoding: Option<String>,
     seen: Option<u64>,
     epoch: Option<String>,
@@ -127,7 +122,16 @@ struct DeleteCall {
 impl Session {
     pub(super) async fn call(&self, user: &User, call: &Rpc) -> Result<Vec<u8>, Refusal> {
         let store = &self.port.store;
-        let result = match call.method.as_str() {
+        let method = call.method.as_str();
+        if GUARDED_CALLS.contains(&method) && !user.rights.read().calls.contains(&method) {
+            user.try_consume(RefusingRateLimit::Reads)?;
+            return Err(Refusal::CALL_NOT_CLAIMED);
+        }
+        if let Some(request) = Request::from_json(method, json_of(call)) {
+            let request = request.map_err(|reason| Refusal::bad_request(&reason))?;
+            return Box::pin(self.request(user, request)).await;
+        }
+        let result = match method {
             "send" => self.call_send(user, arguments(call)?).await?,
             "history" => return self.call_history(user, arguments(call)?).await,
             "read" => {
@@ -173,18 +177,28 @@ impl Session {
             method if GUARDED_CALLS.contains(&method) => Box::pin(self.guarded_call(user, call)).await?,
             _ => {
                 return Err(Refusal::not_available(
-                    "the calls are send, read, conversations, history, typing, participants, leave, block, unblock and delete",
+                    "the calls are send, edit, react, read, conversations, messages, history, typing, participants, leave, block, unblock and delete",
                 ));
             }
         };
         Ok(result.to_string().into())
     }
 
+    async fn request(&self, user: &User, request: Request) -> Result<Vec<u8>, Refusal> {
+        let store = &self.port.store;
+        let json = match request {
+            Request::Amend(amendment) if amendment.person.is_none() => {
+                serde_json::to_vec(&store.amend(user, amendment).await?)
+            }
+            Request::Messages(query) if query.caller.is_none() => {
+                serde_json::to_vec(&store.messages(user, query).await?)
+            }
+            _ => return Err(Refusal::bad_request("only the backend can name a `user`")),
+        };
+        Ok(json.expect("a message has only valid JSON"))
+    }
+
     async fn guarded_call(&self, user: &User, call: &Rpc) -> Result<Value, Refusal> {
-        if !user.rights.read().calls.contains(&call.method.as_str()) {
-            user.try_consume(RefusingRateLimit::Reads)?;
-            return Err(Refusal::CALL_NOT_CLAIMED);
-        }
         let store = &self.port.store;
         let changed = match call.method.as_str() {
             "participants" => {
@@ -218,9 +232,9 @@ impl Session {
         user: &User,
         channel: &str,
         options: SendOptions<'_>,
-        payload: &Payload<'_>,
-    ) -> Result<Published, Refusal> {
-        let published = self.port.store.send(user, channel, options, payload).await?;
+        data: &Data,
+    ) -> Result<Stored, Refusal> {
+        let published = self.port.store.send(user, channel, options, data).await?;
         self.port
             .roster
             .figures
@@ -230,22 +244,7 @@ impl Session {
     }
 
     async fn call_send(&self, user: &User, call: SendCall) -> Result<Value, Refusal> {
-        let bytes;
-        let payload = match (
-            call.encoding.as_deref(),
-            Payload::from_client_data(Codec::Json, &call.data)?,
-        ) {
-            (None, payload) => payload,
-            (Some("base64"), Payload::Text(text)) if let Ok(decoded) = BASE64.decode(&*text) => {
-                bytes = decoded;
-                Payload::from_client_data(Codec::Protobuf, &bytes)?
-            }
-            _ => {
-                return Err(Refusal::bad_request(
-                    "`encoding` can only be `base64`, with such a string as `data`",
-                ));
-            }
-        };
+        let data = Data::from_json(call.data.get(), call.encoding.as_deref())?;
         if call.seen.is_none() && call.epoch.is_some() {
             return Err(Refusal::bad_request("`epoch` goes with `seen`"));
         }
@@ -257,8 +256,7 @@ impl Session {
             }),
             is_quiet: call.quiet == Some(true),
         };
-        let published = self.send(user, &call.channel, options, &payload).await?;
-        Ok(json!({"offset": published.offset, "duplicate": published.duplicate}))
+        Ok(json!(self.send(user, &call.channel, options, &data).await?))
     }
 
     async fn call_history(&self, user: &User, call: HistoryCall) -> Result<Vec<u8>, Refusal> {
@@ -291,11 +289,14 @@ impl Session {
     }
 }
 
-fn arguments<T: DeserializeOwned>(call: &Rpc) -> Result<T, Refusal> {
-    let json = match &call.data[..] {
+fn json_of(call: &Rpc) -> &[u8] {
+    match &call.data[..] {
         b"" | b"null" => b"{}",
         json => json,
-    };
-    serde_json::from_slice(json)
+    }
+}
+
+fn arguments<T: DeserializeOwned>(call: &Rpc) -> Result<T, Refusal> {
+    serde_json::from_slice(json_of(call))
         .map_err(|error| Refusal::bad_request(&format!("{:.MAX_ERROR_CHARS$}", error.to_string())))
 }

@@ -79,10 +79,10 @@ impl Scope {
         // The call itself reports wrong arguments.
         let Target { channel, offset } = serde_json::from_slice(&call.data).ok()?;
         let kind = match call.method.as_str() {
-            "send" => Kind::Send,
+            "send" | "edit" | "react" => Kind::Send,
             "typing" => Kind::Typing,
             "read" => Kind::Mark(offset),
-            "history" => Kind::History,
+            "history" | "messages" => Kind::History,
             "participants" => Kind::Presence,
             _ => return None,
         };

@@ -10,10 +10,12 @@ use wiber_client::{ConversationQuery, RecordLine, Subscribe, SubscribeStart};
 use wiber_feeds::Reader;
 use wiber_protocol::chat::{
     calls::{Call, Caller, Epoch, HistoryPage, ListPage, Opened, Position, Reply, Start},
+    message::MessagePage,
+    requests::{MessagesQuery, Request, Response},
     rooms::Access,
 };
 
-use super::{Store, caller};
+use super::{Store, caller, refused_by_cluster};
 use crate::{
     app_figures::Cause,
     app_port::{
@@ -84,7 +86,7 @@ impl Store {
             .metered(user.connection.clone())
             .reader(&Subscribe::new(channel).start(SubscribeStart::From(offset + 1)));
         Ok(Following {
-            reader: reader.map_err(|error| self.rejection_refusal(&error))?,
+            reader: reader.map_err(|error| self.log_and_refuse(&error, refused_by_cluster()))?,
             access: extent.access,
             log_index: extent.log_index,
             news_index: self.people.news_index(),
@@ -183,19 +185,40 @@ impl Store {
         .await
     }
 
-    /// Makes a call that reads the log, and lets the user wait until their rate allows for its cost.
+    pub(crate) async fn messages(
+        &self,
+        user: &User,
+        mut query: MessagesQuery,
+    ) -> Result<MessagePage, Refusal> {
+        user.try_consume(RefusingRateLimit::Reads)?;
+        query.caller = Some(caller(user, Right::History, &query.channel)?);
+        self.request_page(user, Request::Messages(query), Response::messages)
+            .await
+    }
+
     pub(super) async fn read_page<T>(
         &self,
         user: &User,
         call: Call,
         pick: fn(Reply) -> Option<T>,
     ) -> Result<T, Refusal> {
+        self.request_page(user, call.into(), |response| pick(response.reply()?))
+            .await
+    }
+
+    /// Makes a request that reads the log, and lets the user wait until their rate allows for its cost.
+    async fn request_page<T>(
+        &self,
+        user: &User,
+        request: Request,
+        pick: impl FnOnce(Response) -> Option<T>,
+    ) -> Result<T, Refusal> {
         let began = Instant::now();
         let turn = timeout(MAX_WAIT_FOR_OWN_PAGES, user.account.page_turns.acquire()).await;
         let _turn =
             turn.map_err(|_| Refusal::too_fast(Cause::Reads, "a user's earlier pages are still being read"))?;
         let mut cost = 0;
-        let page = self.call(call, began, &mut cost, pick).await?;
+        let page = self.request(request, began, &mut cost, pick).await?;
         if let Some(until) = user.account.spend_cost(cost, Instant::now()) {
             let _held = user.connection.charge(wiber_protocol::chat::calls::PAGE_BYTES);
             sleep_until(until).await;

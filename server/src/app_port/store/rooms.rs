@@ -92,8 +92,7 @@ impl Store {
             holds,
             is_own: true,
         };
-        call.check()
-            .map_err(|error| Refusal::bad_request(error.to_string().trim_start_matches("ERR usage: ")))?;
+        call.check()?;
         self.change(user, call).await
     }
 

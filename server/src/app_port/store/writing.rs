@@ -1,24 +1,25 @@
-//! Stores a user's messages and read markers.
+//! Stores a user's messages, edits, reactions and read markers.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::time::Instant;
-use wiber_client::{PublishError, Published, calls::CallError};
+use wiber_client::calls::RequestError;
 use wiber_protocol::{
     chat::{
         calls::{Allowance, Call, Declined, NewMessage, Position, Reply},
+        data::Data,
+        message::id_prefix,
+        requests::{Action, Amendment, Cause, Request, Response, Stored},
         rooms::check_room,
     },
-    denial,
     line::check_id,
 };
 
-use super::{CALL_TIMEOUT, Store, caller};
+use super::{CALL_TIMEOUT, Store, caller, too_large};
 use crate::{
-    app_figures::Cause,
+    app_figures,
     app_port::{
         limits::RefusingRateLimit,
-        payload::{Payload, id_prefix},
         refusal::Refusal,
         rights::{Right, is_conversation_of},
         user::User,
@@ -44,46 +45,58 @@ impl Store {
         user: &User,
         channel: &str,
         SendOptions { id, seen, is_quiet }: SendOptions<'_>,
-        payload: &Payload<'_>,
-    ) -> Result<Published, Refusal> {
-        user.try_consume(RefusingRateLimit::Messages)?;
-        let is_granted = caller(user, Right::Publish, channel)?.is_granted;
-        let (bytes, max_bytes) = (payload.bytes().len(), user.account.limits.size_bytes);
-        if bytes > max_bytes as usize {
-            return Err(too_large(max_bytes.into()));
-        }
-        if id.is_some_and(|id| id.len() > MAX_ID_BYTES || check_id(id).is_err()) {
-            return Err(Refusal::bad_request("`id` has 1 to 128 bytes and no white space"));
-        }
-        let message = NewMessage {
+        data: &Data,
+    ) -> Result<Stored, Refusal> {
+        let (allowance, bytes) = check_record(user, channel, id, data)?;
+        let mut message = NewMessage {
             topic: channel.to_owned(),
             person: user.name().to_owned(),
             id: id.map_or_else(|| self.client.make_id(), |id| id_prefix(user.name()) + id),
-            body: payload.body(user.name(), channel).into(),
+            body: data.body_from_user(user.name(), channel),
             seen,
             is_quiet,
-            user: Some(Allowance {
-                is_granted,
-                may_create: false,
-                may_search: false,
-            }),
+            user: Some(allowance),
         };
-        // The channel is also in the reader's record, and the user's name is also the prefix of a text.
-        let bytes =
-            (RECORD_BYTES + bytes + id.map_or(0, str::len) + 2 * (channel.len() + user.name().len())) as u64;
-        let (until, _place) = (Instant::now() + CALL_TIMEOUT, self.place_for_call(true).await?);
-        if let Some(published) = self.publish(user, message.clone(), (bytes, false), until).await? {
-            return Ok(published);
+        let until = Instant::now() + CALL_TIMEOUT;
+        let _place = self.place_for_call(true).await?;
+        if let Some(stored) = self
+            .store(user, Call::Send(message.clone()).into(), bytes, until)
+            .await?
+        {
+            return Ok(stored);
         }
         user.try_consume(RefusingRateLimit::Conversations)?;
-        let published = self.publish(user, message, (bytes, true), until).await;
-        if published
+        message.user = Some(Allowance {
+            may_create: true,
+            ..allowance
+        });
+        let stored = self.store(user, Call::Send(message).into(), bytes, until).await;
+        if stored
             .as_ref()
             .is_err_and(|refusal| *refusal != Refusal::OUTCOME_UNKNOWN)
         {
             user.account.refund_conversation();
         }
-        published?.ok_or(Refusal::UNAVAILABLE)
+        stored?.ok_or(Refusal::UNAVAILABLE)
+    }
+
+    /// Stores the user's edit or reaction.
+    pub(crate) async fn amend(&self, user: &User, mut amendment: Amendment) -> Result<Stored, Refusal> {
+        let data = match &amendment.action {
+            Action::Edit(data) => data,
+            Action::React(reacted) => &reacted.to_data(),
+        };
+        let (allowance, bytes) = check_record(user, &amendment.channel, Some(&amendment.id), data)?;
+        amendment.person = Some(user.name().to_owned());
+        amendment.id.insert_str(0, &id_prefix(user.name()));
+        amendment.user = Some(allowance);
+        let request = Request::Amend(amendment);
+        request.check()?;
+        let until = Instant::now() + CALL_TIMEOUT;
+        let _place = self.place_for_call(true).await?;
+        self.store(user, request, bytes, until)
+            .await?
+            .ok_or(Refusal::UNAVAILABLE)
     }
 
     /// Moves the user's read marker forward, and returns its resulting offset.
@@ -119,7 +132,7 @@ impl Store {
         let (budget, now) = (user.account.limits.bytes_per_day(room.bytes), Instant::now());
         let rule = || format!("a user may store {budget} bytes a day");
         if bytes > budget {
-            return Err(Refusal::over_limit(Cause::Bytes, &rule()));
+            return Err(Refusal::over_limit(app_figures::Cause::Bytes, &rule()));
         }
         if room.bytes == 0 {
             return Err(Refusal::DISK_FULL);
@@ -135,7 +148,7 @@ impl Store {
             }
             let hours = over.renews_in.as_secs().div_ceil(3_600);
             return Err(Refusal::too_fast(
-                Cause::Bytes,
+                app_figures::Cause::Bytes,
                 &format!("{}; the next day begins within {hours} h", rule()),
             ));
         }
@@ -143,68 +156,82 @@ impl Store {
         admitted.inspect_err(|_| self.figures.usage.lock().refund(user.name(), bytes))
     }
 
-    /// Returns `None` if the message would create a topic, and `may_create` is false.
-    async fn publish(
+    /// Makes a request that stores a record of `bytes`. Returns `None` if it would create a topic, and may not.
+    async fn store(
         &self,
         user: &User,
-        mut message: NewMessage,
-        (bytes, may_create): (u64, bool),
+        request: Request,
+        bytes: u64,
         until: Instant,
-    ) -> Result<Option<Published>, Refusal> {
-        self.reserve(user, bytes, may_create)?;
-        let (may_search, mut cost) = (user.account.spend_cost(0, Instant::now()).is_none(), 0);
-        message.user = message.user.map(|allowance| Allowance {
-            may_create,
-            may_search,
-            ..allowance
-        });
-        let result = Box::pin(self.client.send_as_person(message, until, &mut cost)).await;
+    ) -> Result<Option<Stored>, Refusal> {
+        self.reserve(
+            user,
+            bytes,
+            request.allowance().is_some_and(|allowance| allowance.may_create),
+        )?;
+        let mut cost = 0;
+        let result = Box::pin(
+            self.client
+                .request_chat(request, until, &mut cost, Response::stored),
+        )
+        .await;
         user.account.spend_cost(cost, Instant::now());
-        let result = match result {
-            Ok(result) => result,
-            Err(CallError::Unknown(reason)) => Err(PublishError::Unknown(reason)),
-            Err(error) => {
-                self.figures.usage.lock().refund(user.name(), bytes);
-                let needs_topic = error == CallError::Declined(Declined::NeedsTopic);
-                return if needs_topic {
-                    Ok(None)
-                } else {
-                    Err(self.call_refusal(&error))
-                };
-            }
-        };
-        let is_denied =
-            matches!(&result, Err(PublishError::Rejected(reason)) if denial::is_of_command(reason));
+        let cause = result.as_ref().err().and_then(RequestError::cause);
+        let is_denied = cause == Some(Cause::Forbidden);
         if is_denied || result.is_ok() {
             self.failures.lock().denied_send = is_denied.then(Instant::now);
         }
         // A duplicate, or a message for a full topic, is found out only after the log has stored it. So it counts, too.
-        let is_unwritten = match &result {
-            Err(PublishError::Rejected(reason)) => denial::is_any(reason),
-            Err(PublishError::Unavailable(_) | PublishError::TooLarge { .. }) => true,
-            _ => false,
+        let is_written = match &result {
+            Ok(stored) => stored.offset.is_some(),
+            Err(RequestError::Unknown(_)) => true,
+            Err(_) => cause.is_some_and(|cause| {
+                !matches!(
+                    cause,
+                    Cause::Declined(_) | Cause::Forbidden | Cause::Unauthorized | Cause::TooLarge { .. }
+                )
+            }),
         };
-        if is_unwritten {
-            self.figures.usage.lock().refund(user.name(), bytes);
-        } else {
+        if is_written {
             self.figures.stored_bytes.fetch_add(bytes, Relaxed);
+        } else {
+            self.figures.usage.lock().refund(user.name(), bytes);
         }
-        result.map(Some).map_err(|error| match error {
-            PublishError::IdConflict { .. } => Refusal::bad_request("this `id` was used for another message"),
-            PublishError::TooLarge { max_bytes } => too_large(max_bytes),
-            PublishError::TooManyTopics { .. } => self.log_and_refuse(&error, Refusal::TOO_MANY_TOPICS),
-            PublishError::Unknown(_) | PublishError::IdExpired { .. } => {
-                self.log_and_refuse(&error, Refusal::OUTCOME_UNKNOWN)
+        match result {
+            Ok(stored) => Ok(Some(stored)),
+            Err(_) if cause == Some(Cause::Declined(Declined::NeedsTopic)) => Ok(None),
+            Err(error @ RequestError::Unknown(_)) => {
+                Err(self.log_and_refuse(&error, Refusal::OUTCOME_UNKNOWN))
             }
-            PublishError::Unavailable(_) => self.log_and_refuse(&error, Refusal::UNAVAILABLE),
-            _ if error.refusal() == Some(wiber_client::Refusal::TopicFull) => {
-                Refusal::over_limit(Cause::Size, "the channel is full")
-            }
-            PublishError::Rejected(_) | PublishError::OffsetMismatch { .. } => self.rejection_refusal(&error),
-        })
+            Err(error) => Err(self.call_refusal(&error)),
+        }
     }
 }
 
-fn too_large(max_bytes: u64) -> Refusal {
-    Refusal::over_limit(Cause::Size, &format!("a message has at most {max_bytes} bytes"))
+/// Checks the user's rate and tokens, and a record's id and size. Returns what the nodes must know of the user, and the
+/// disk space of the record.
+fn check_record(
+    user: &User,
+    channel: &str,
+    id: Option<&str>,
+    data: &Data,
+) -> Result<(Allowance, u64), Refusal> {
+    user.try_consume(RefusingRateLimit::Messages)?;
+    let is_granted = caller(user, Right::Publish, channel)?.is_granted;
+    let bytes = data.as_bytes().len();
+    let max_bytes = user.account.limits.size_bytes;
+    if bytes > max_bytes as usize {
+        return Err(too_large(max_bytes.into()));
+    }
+    if id.is_some_and(|id| id.len() > MAX_ID_BYTES || check_id(id).is_err()) {
+        return Err(Refusal::bad_request("`id` has 1 to 128 bytes and no white space"));
+    }
+    let allowance = Allowance {
+        is_granted,
+        may_create: false,
+        may_search: user.account.spend_cost(0, Instant::now()).is_none(),
+    };
+    // The channel is also in the reader's record, and the user's name is also the prefix of a text.
+    let names = id.map_or(0, str::len) + 2 * (channel.len() + user.name().len());
+    Ok((allowance, (RECORD_BYTES + bytes + names) as u64))
 }

@@ -3,12 +3,13 @@
 use bytes::Bytes;
 use prost::Message as _;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use wiber_protocol::chat::data::Data;
 
 use super::{
     Codec,
     reply::{Publication, PushEvent, Reply},
 };
-use crate::app_port::payload::Payload;
+use crate::app_port::publication::{data_for_client, data_from_client};
 
 const COMMANDS: [&str; 10] = [
     "{}",
@@ -51,15 +52,15 @@ fn damage(frame: &mut Vec<u8>, random: &mut StdRng) {
 /// Checks that `data` is unchanged after it is stored in a record and decoded again. Also checks that a JSON client
 /// receives it as one line of valid JSON.
 fn check_delivery(codec: Codec, data: &[u8], seed: u64) {
-    let Ok(sent) = Payload::from_client_data(codec, data) else {
+    let Ok(sent) = data_from_client(codec, data) else {
         return;
     };
     for topic in ["room", "dm:ada:bob"] {
-        let body = sent.body("ada", topic);
-        let (_, stored) = Payload::from_record_body(&body, topic, Some("ada"));
+        let body = sent.body_from_user("ada", topic);
+        let stored = Data::from_body(&body, topic, Some("ada"), None);
         assert_eq!(stored, sent, "seed {seed}");
         let publication = Publication {
-            data: stored.data(Codec::Json),
+            data: data_for_client(Codec::Json, &stored),
             ..Publication::default()
         };
         let line = Codec::Json.encode(&Reply::push(topic, PushEvent::Pub(publication)));

@@ -17,7 +17,7 @@ const GENERATION_BYTES: usize = 16 << 20;
 /// The age at which a generation ends. Without it, even infrequent lists would make the node's memory grow for hours.
 const GENERATION_AGE: Duration = Duration::from_mins(5);
 /// The memory of a cached line besides its texts.
-const OVERHEAD_BYTES: usize = 256;
+const OVERHEAD_BYTES: usize = 336;
 
 pub(crate) struct CachedLine {
     topic: Arc<str>,
@@ -85,5 +85,9 @@ impl Generations {
 
 fn memory_bytes(cached: &CachedLine) -> usize {
     let texts = cached.line.iter().flat_map(|line| [&line.sender, &line.text]);
-    OVERHEAD_BYTES + cached.topic.len() + texts.flatten().map(String::capacity).sum::<usize>()
+    let data = cached.line.as_ref().and_then(|line| line.data.as_ref());
+    OVERHEAD_BYTES
+        + data.map_or(0, |data| data.as_bytes().len())
+        + cached.topic.len()
+        + texts.flatten().map(String::capacity).sum::<usize>()
 }

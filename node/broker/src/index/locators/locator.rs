@@ -13,13 +13,13 @@ use wiber_protocol::{
 use wiber_state::{LiveWeight, PlacedRecords};
 
 use super::{
-    row::{Key, MAX_ROW_OFFSETS, Row, TopicKey},
+    row::{Key, MAX_ROW_OFFSETS, Row, TopicKey, is_chat_key},
     sorted::{Cursor, SortedFile, SortedWriter, Store},
 };
 use crate::index::Damage;
 
 /// A locator of another version is rebuilt from the log.
-const VERSION: u64 = 2;
+const VERSION: u64 = 3;
 
 /// Describes the log entries of a locator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub(crate) struct TopicRows {
     pub placed: Vec<PlacedRecords>,
 }
 
-/// Reads all rows of a locator in steps.
+/// Reads all rows of a locator in steps, without the chat rows.
 pub(crate) struct AllRows(Cursor);
 
 fn row_at(cursor: &Cursor) -> Result<Row, DecodeError> {
@@ -95,9 +95,10 @@ fn is_before_address(key: &[u8], topic: &[u8], address: u64) -> bool {
 
 impl Locator {
     /// Builds a locator in memory. `topics` must be sorted, and so must each topic's rows.
-    pub(crate) fn in_memory(
+    pub(super) fn in_memory(
         coverage: &Coverage,
         topics: impl IntoIterator<Item = (TopicKey, Vec<Row>)>,
+        add_chat_rows: impl FnOnce(&mut SortedWriter),
     ) -> Self {
         let mut writer = SortedWriter::default();
         let mut key = Vec::new();
@@ -108,6 +109,7 @@ impl Locator {
                 writer.add(&key, &value);
             }
         }
+        add_chat_rows(&mut writer);
         Self::open(Store::Memory(writer.finish(&coverage.encode())), None)
             .expect("the bytes were just encoded")
     }
@@ -203,7 +205,7 @@ impl Locator {
         let mut cursor = self.cursor();
         let mut has_row = cursor.seek(|key| key < prefix)?;
         let mut next = u64::MAX;
-        while has_row && cursor.key().starts_with(prefix) {
+        while has_row && cursor.key().starts_with(prefix) && !is_chat_key(cursor.key()) {
             let Some(left) = budget.checked_sub(1) else {
                 return Ok(from);
             };
@@ -227,7 +229,7 @@ impl AllRows {
     pub(crate) fn next(&mut self, count: usize) -> Result<Vec<TopicRows>, Damage> {
         let mut topics: Vec<TopicRows> = Vec::new();
         for _ in 0..count {
-            if !self.0.advance()? {
+            if !self.0.advance()? || is_chat_key(self.0.key()) {
                 break;
             }
             let key = Key::decode(self.0.key())?;

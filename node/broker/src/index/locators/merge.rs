@@ -13,7 +13,8 @@ use wiber_storage::DiskFile;
 
 use super::{
     Coverage, Locator, Row, Surveyed,
-    row::Key,
+    chat::{Compactor, Value},
+    row::{Key, is_chat_key},
     sorted::{Cursor, SortedWriter, Store},
 };
 use crate::index::{Damage, Index, damage_error};
@@ -49,6 +50,7 @@ pub(crate) struct Merge {
     cursors: Vec<(Arc<Locator>, Cursor)>,
     coverage: Coverage,
     writer: SortedWriter,
+    chat_rows: Compactor,
     draft: Option<Draft>,
 }
 
@@ -104,6 +106,7 @@ impl Merge {
                 .map(|input| (input.clone(), input.cursor()))
                 .collect(),
             writer: SortedWriter::default(),
+            chat_rows: Compactor::default(),
             draft: None,
             index,
             inputs,
@@ -143,7 +146,11 @@ impl Merge {
                 || entry_at(cursor).map_err(|damage| self.report(input, &damage))?
                     >= self.coverage.first_index;
             let is_lost = mutant::is_broken(Mutant::MergeLosesRows) && at == 1;
-            if is_kept && !is_lost {
+            if is_kept && is_chat_key(cursor.key()) {
+                let value =
+                    Value::decode(cursor.value()).map_err(|error| self.report(input, &error.into()))?;
+                self.chat_rows.add(cursor.key(), value, &mut self.writer);
+            } else if is_kept && !is_lost {
                 self.writer.add(cursor.key(), cursor.value());
             }
             self.advance(at)?;
@@ -172,7 +179,8 @@ impl Merge {
         damage_error(input.path.as_ref().unwrap_or(&self.index.dir), damage)
     }
 
-    fn finish(self) -> io::Result<()> {
+    fn finish(mut self) -> io::Result<()> {
+        self.chat_rows.flush(&mut self.writer);
         let position = self.writer.position();
         let rest = self.writer.finish(&self.coverage.encode());
         let opened = match &self.draft {
@@ -203,6 +211,9 @@ impl Draft {
 }
 
 fn entry_at(cursor: &Cursor) -> Result<u64, Damage> {
+    if is_chat_key(cursor.key()) {
+        return Ok(Value::decode(cursor.value())?.entry);
+    }
     Ok(Row::decode(&Key::decode(cursor.key())?, cursor.value().clone())?
         .placed
         .entry)

@@ -18,6 +18,13 @@ use wiber_state::PlacedRecords;
 /// The offsets of a row lie closer together than this. So a search by offset knows where to stop.
 pub(crate) const MAX_ROW_OFFSETS: u64 = 256;
 
+/// The keys of chat rows begin with this byte, which no text has.
+pub(super) const CHAT_KEY_BYTE: u8 = 0xff;
+
+pub(super) fn is_chat_key(key: &[u8]) -> bool {
+    key.first() == Some(&CHAT_KEY_BYTE)
+}
+
 /// Says in which log entry some records of a topic lie.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Row {

@@ -230,7 +230,15 @@ impl PatternCursor {
             let (_, fitting) = lines.text(at..lines.records.len(), PAGE_BYTES);
             let next = lines.records[at..at + fitting].iter();
             let stored = next
-                .take_while(|record| is_stored(&record.topic, record.offset))
+                .take_while(|record| {
+                    let is_orphan = |event| {
+                        state
+                            .topics
+                            .get(&record.topic)
+                            .is_some_and(|topic| topic.is_orphan(event))
+                    };
+                    is_stored(&record.topic, record.offset) && !record.event.is_some_and(is_orphan)
+                })
                 .count();
             if stored == 0 {
                 at += 1;
@@ -282,6 +290,7 @@ impl PatternCursor {
             let holds = |topic: &Topic| topic.is_stored(committed.offset, committed.log_id.index);
             committed.lamport > self.place.lamport
                 && state.topics.get(&committed.record.topic).is_some_and(holds)
+                && !state.is_orphan(&committed.record)
         });
         drop(state);
         self.add_until_full(page, records)

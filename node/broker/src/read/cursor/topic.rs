@@ -94,9 +94,15 @@ impl TopicCursor {
         if self.keys.is_some() {
             return Box::pin(self.keyed_records(replica)).await;
         }
-        let (records, unread) = replica.query(&self.query(), PAGE_BYTES).await?;
-        self.move_to(&unread);
-        Ok(records)
+        loop {
+            let (mut records, unread) = replica.query(&self.query(), PAGE_BYTES).await?;
+            self.move_to(&unread);
+            let is_end = records.is_empty();
+            records.retain(|stored| !replica.is_orphan(stored));
+            if is_end || !records.is_empty() {
+                return Ok(records);
+            }
+        }
     }
 
     /// Returns the next lines and moves the cursor past them. Returns `None` at the end of the topic.
@@ -214,11 +220,15 @@ impl TopicCursor {
     }
 
     /// Selects the next records and finds their log entries. Returns `None` if there are no records, if log cleaning
-    /// has moved them, or if finding them would require reading the index from disk.
+    /// has moved them, if some may be orphans, or if finding them would require reading the index from disk.
     fn next_entries(&self, replica: &Replica) -> Option<(Selection, Vec<Position>)> {
         let state = replica.state.read();
         let unread = state.select(&self.query()).filter(|unread| !unread.is_empty())?;
-        if !state.is_readable() || state.chunk_of_next(&self.topic, &unread).is_some() {
+        let has_orphans = state
+            .topics
+            .get(&self.topic)
+            .is_some_and(wiber_state::Topic::may_have_orphans);
+        if !state.is_readable() || has_orphans || state.chunk_of_next(&self.topic, &unread).is_some() {
             return None;
         }
         match state.find_selected(&self.topic, &unread, MAX_LOOKUP_ENTRIES) {

@@ -5,10 +5,7 @@
 
 use std::io;
 
-use wiber_protocol::chat::{
-    conversation::{HEADER_SENDER, LastMessage, split_sender},
-    op::HEADER_QUIET,
-};
+use wiber_protocol::chat::{conversation::LastMessage, message::Envelope};
 use wiber_state::{Committed, Query, Start};
 
 use super::{
@@ -19,8 +16,6 @@ use crate::{
     applied::outlines::EntryCache, platform::pauses::yield_if_slice_used, read::live::LiveReader,
     replica::Replica,
 };
-
-const PREVIEW_CHARS: usize = 200;
 
 #[derive(Default)]
 pub(crate) struct LoadedLine {
@@ -132,33 +127,12 @@ fn cache_line(records: &[Committed], cache: &EntryCache) -> Option<LoadedLine> {
 
 /// A quiet message has no line.
 pub(crate) fn line_of(stored: &Committed) -> Option<LastMessage> {
-    stored
-        .record
-        .header(HEADER_QUIET)
-        .is_none()
-        .then(|| preview(stored))
-}
-
-fn preview(
-    Committed {
-        record,
-        offset,
-        lamport,
-        ..
-    }: &Committed,
-) -> LastMessage {
-    let text = str::from_utf8(&record.body).ok();
-    let (sender, message) = split_sender(
-        text.unwrap_or_default(),
-        &record.topic,
-        record.header(HEADER_SENDER),
-    );
+    let envelope = Some(Envelope::from(&stored.record)).filter(|envelope| !envelope.is_quiet)?;
     let mut last = LastMessage::default();
-    (last.offset, last.logical_time, last.at_ms) = (*offset, *lamport, record.corrected_us / 1_000);
-    last.sender = sender.map(str::to_owned);
-    last.text = text.map(|_| match message.char_indices().nth(PREVIEW_CHARS) {
-        Some((end, _)) => format!("{}…", &message[..end]),
-        None => message.to_owned(),
-    });
-    last
+    last.offset = stored.offset;
+    last.logical_time = stored.lamport;
+    last.at_ms = stored.record.corrected_us / 1_000;
+    last.sender = envelope.user().map(str::to_owned);
+    last.set_content(envelope.data());
+    Some(last)
 }

@@ -65,6 +65,7 @@ impl Replica {
         loop {
             self.check_retention(pattern, place).await?;
             if let Some(mut found) = self.search(pattern, place.next_index, limit).await? {
+                found.records.retain(|committed| !self.is_orphan(committed));
                 found.records.retain(|committed| {
                     let topic = &*committed.record.topic;
                     let is_visible =

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use wiber_protocol::{
     chat::{
         calls::Declined,
+        message::{Envelope, EventKind},
         op::{ANNOUNCEMENT_JOB, Advance, ChatChange, ChatOp, ChatOutcome, HEADER_QUIET},
     },
     job::JobOptions,
@@ -18,16 +19,13 @@ use wiber_protocol::{
 };
 use wiber_state::{Committed, Query, Start};
 
-use super::{
-    CallError, Calls,
-    deleting::deleted_offset,
-    hidden::outcomes_of,
-    rooms::refusal,
-    summaries::{cost_of, sender_of},
-};
+use super::{CallError, Calls, hidden::outcomes_of, rooms::refusal, summaries::cost_of};
 use crate::{
-    delivery::released_results::JSON_CONTENT_TYPE, read::fetch::FetchError, replica::Replica,
-    rights::SubjectUse, session::AccessError,
+    delivery::released_results::JSON_CONTENT_TYPE,
+    read::{fetch::FetchError, visit::Direction},
+    replica::Replica,
+    rights::SubjectUse,
+    session::AccessError,
 };
 
 /// How long a call waits for a message, and then for another gateway's call. Together they stay well below the time after
@@ -72,8 +70,12 @@ impl Due {
         };
         let mut visit = |message: Committed| {
             self.cost += cost_of(&message);
-            if deleted_offset(&message.record).is_none() {
-                let data = serde_json::json!({"channel": &*channel, "offset": message.offset, "user": sender_of(&message.record)});
+            let envelope = Envelope::from(&message.record);
+            if envelope
+                .event
+                .is_none_or(|event| event.kind != EventKind::Deleted)
+            {
+                let data = serde_json::json!({"channel": &*channel, "offset": message.offset, "user": envelope.person()});
                 self.jobs.push(Announcement {
                     lamport: message.lamport,
                     advance: Advance {
@@ -81,7 +83,7 @@ impl Due {
                         ..next.clone()
                     },
                     body: data.to_string().into(),
-                    is_quiet: message.record.header(HEADER_QUIET).is_some(),
+                    is_quiet: envelope.is_quiet,
                 });
                 next.from = message.offset + 1;
             }
@@ -91,7 +93,7 @@ impl Due {
             next.to = message.offset + 1;
             ControlFlow::Break(())
         };
-        match replica.visit_forwards(query, &mut visit).await {
+        match replica.visit(query, Direction::Forwards, &mut visit).await {
             Ok(()) => self.passes.extend((next.from < next.to).then_some(next)),
             // The topic has been replaced, and has lost its position.
             Err(FetchError::OutOfRange { .. }) => {}

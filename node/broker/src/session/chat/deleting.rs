@@ -6,10 +6,8 @@
 use wiber_protocol::{
     chat::{
         calls::{Caller, Declined},
-        conversation::people_of,
-        op::{
-            self, ChatOp, ChatOutcome, HEADER_DELETED, HEADER_QUIET, NOTICE_ID_HEX_DIGITS, NOTICE_ID_PREFIX,
-        },
+        message::{Envelope, Event, EventKind},
+        op::{ChatOp, ChatOutcome, NOTICE_ID_HEX_DIGITS, NOTICE_ID_PREFIX},
         rooms::Access,
     },
     record::Record,
@@ -17,21 +15,21 @@ use wiber_protocol::{
 };
 use wiber_state::Committed;
 
-use super::{
-    CallError, Calls,
-    rooms::refusal,
-    summaries::{cost_of, sender_of},
-};
-use crate::replica::Replica;
+use super::{CallError, Calls, rooms::refusal, summaries::cost_of};
 
 pub(super) fn notice_id(message_id: &str) -> String {
     let hash = blake3::hash(message_id.as_bytes()).to_hex();
     format!("{NOTICE_ID_PREFIX}{}", &hash[..NOTICE_ID_HEX_DIGITS])
 }
 
-/// Returns the offset of the deleted message, if `record` is a notice.
-pub(super) fn deleted_offset(record: &Record) -> Option<u64> {
-    op::deleted_offset(&record.id, record.header(HEADER_DELETED))
+/// Returns how many notices were stored. The others were for messages that are deleted already.
+pub(super) fn count_notices(outcomes: impl IntoIterator<Item = PublishOutcome>) -> Result<u64, CallError> {
+    let deleted = outcomes.into_iter().map(|outcome| match outcome {
+        PublishOutcome::Published { .. } => Ok(1),
+        PublishOutcome::Chat(ChatOutcome::Changed(_)) => Ok(0),
+        outcome => Err(refusal(outcome)),
+    });
+    deleted.sum()
 }
 
 impl Calls {
@@ -39,29 +37,15 @@ impl Calls {
         let (stamper, target) = (self.session.broker.stamper(), message.offset);
         Record {
             id: notice_id(&message.record.id),
-            headers: vec![
-                (HEADER_QUIET.to_owned(), "true".to_owned()),
-                (HEADER_DELETED.to_owned(), target.to_string()),
-            ],
+            headers: Event {
+                kind: EventKind::Deleted,
+                target,
+            }
+            .headers(),
             binary_safe: true,
             body: format!(r#"{{"deleted":{target}}}"#).into(),
             ..stamper.chat_op(&message.record.topic, ChatOp::Delete { target, created })
         }
-    }
-
-    /// Commits notices, and returns how many are stored. The targets of the others were deleted already.
-    pub(super) async fn commit_notices(
-        &self,
-        replica: &Replica,
-        notices: Vec<Record>,
-    ) -> Result<u64, CallError> {
-        let outcomes = self.session.commit_change(replica, notices).await?;
-        let deleted = outcomes.into_iter().map(|outcome| match outcome {
-            PublishOutcome::Published { .. } => Ok(1),
-            PublishOutcome::Chat(ChatOutcome::Changed(_)) => Ok(0),
-            outcome => Err(refusal(outcome)),
-        });
-        deleted.sum()
     }
 
     /// Returns false if the message was deleted already.
@@ -77,8 +61,7 @@ impl Calls {
             let replica = self.session.strong_replica().await?;
             let created = {
                 let state = replica.state.read();
-                let is_chat =
-                    state.rooms.is_room(topic) || people_of(topic).is_some() && !state.is_queue(topic);
+                let is_chat = state.is_chat(topic);
                 let may_ask = caller.is_none_or(|caller| match state.rooms.access(topic, &caller.person) {
                     Access::ByToken { .. } => caller.is_granted && is_chat,
                     Access::Participant { .. } => true,
@@ -93,19 +76,17 @@ impl Calls {
                     .filter(|topic| is_chat && (1..=topic.high_watermark).contains(&offset));
                 found.ok_or(Declined::NoSuchMessage)?.created_index
             };
-            let Some(message) = replica.load_all(topic, vec![offset]).await?.remove(&offset) else {
+            let Some(message) = replica.load_offset(topic, offset).await? else {
                 return Ok(false);
             };
             *cost += cost_of(&message);
-            if caller.is_some_and(|caller| sender_of(&message.record) != Some(&caller.person)) {
+            if caller.is_some_and(|caller| Envelope::from(&message.record).person() != Some(&caller.person)) {
                 return Err(Declined::Denied.into());
-            } else if deleted_offset(&message.record).is_some() {
+            } else if Event::of(&message.record).is_some() {
                 return Err(Declined::NoSuchMessage.into());
             }
-            Ok(self
-                .commit_notices(&replica, vec![self.notice(&message, created)])
-                .await?
-                > 0)
+            let notice = vec![self.notice(&message, created)];
+            Ok(count_notices(self.session.commit_change(&replica, notice).await?)? > 0)
         };
         self.authorized(
             topic,

@@ -8,7 +8,8 @@ use std::{ops::ControlFlow, time::Duration};
 use tokio::time::Instant;
 use wiber_protocol::{
     chat::{
-        op::{ChatChange, ChatOutcome, Erasure, HEADER_ERASED, PARTICIPANTS_FORMAT},
+        message::{Envelope, Event, EventKind, Reacted},
+        op::{AmendmentCheck, ChatChange, ChatOutcome, Erasure, HEADER_ERASED, PARTICIPANTS_FORMAT},
         rooms::Erased,
     },
     record::Record,
@@ -17,12 +18,8 @@ use wiber_protocol::{
 };
 use wiber_state::{Committed, Query, Rooms, Start, mutant};
 
-use super::{
-    CallError, Calls, NotStored,
-    rooms::refusal,
-    summaries::{cost_of, sender_of},
-};
-use crate::{replica::Replica, rights::ClusterRight};
+use super::{CallError, Calls, NotStored, deleting::count_notices, rooms::refusal, summaries::cost_of};
+use crate::{read::chat::ChatReader, replica::Replica, rights::ClusterRight};
 
 /// One request of an erasure begins no further step after this time.
 const ERASURE_TIME: Duration = Duration::from_millis(500);
@@ -32,7 +29,7 @@ const STEP_TIME: Duration = Duration::from_millis(250);
 const MIN_COST_PER_STEP: u64 = 8_192;
 /// One step deletes at most this many messages. That bounds the work of `apply`.
 const MESSAGES_PER_STEP: usize = 32_768;
-/// The same before log format 8.
+/// The same before log format 8. It also limits the reactions that a step takes back one by one.
 const NOTICES_PER_STEP: usize = 256;
 
 /// The messages of a person that one step has found in a room.
@@ -41,6 +38,10 @@ struct Found {
     messages: Vec<Committed>,
     /// The offsets of the older messages, which get no notice of their own.
     earlier: Vec<u64>,
+    /// How many of the records are edits and reactions.
+    amendments: u64,
+    /// Some of the reactions that are on, as `(offset, target, key)`.
+    reactions: Vec<(u64, u64, String)>,
     /// The step has read all records below this offset.
     below: u64,
 }
@@ -58,13 +59,25 @@ async fn find_messages(replica: &Replica, query: Query<'_>, person: &str) -> Res
     let mut found = Found {
         messages: Vec::new(),
         earlier: Vec::new(),
+        amendments: 0,
+        reactions: Vec::new(),
         below: query.end,
     };
     let mut cost = 0;
     let mut visit = |mut message: Committed| {
         cost += cost_of(&message);
         let offset = message.offset;
-        if sender_of(&message.record) == Some(person) {
+        let envelope = Envelope::from(&message.record);
+        if envelope.person() == Some(person) {
+            if let Some(event) = envelope.event.filter(|event| event.amended().is_some()) {
+                found.amendments += 1;
+                let reacted = Reacted::from_body(&message.record.body)
+                    .filter(|reacted| reacted.on && event.kind == EventKind::Reacted);
+                let reacted = reacted.filter(|_| found.reactions.len() < NOTICES_PER_STEP);
+                found
+                    .reactions
+                    .extend(reacted.map(|reacted| (offset, event.target, reacted.key)));
+            }
             if has_one_notice && let Some(older) = found.messages.pop() {
                 found.earlier.push(older.offset);
             }
@@ -174,13 +187,19 @@ impl Calls {
         };
         let found = find_messages(replica, query, person).await?;
         if !found.messages.is_empty() {
-            let notices = self.notices(&found, person, created);
-            let stored = self.commit_notices(replica, notices).await?;
+            // One entry has both, so that no reaction ends for some readers only.
+            let mut records = self
+                .take_back_reactions(replica, &room, &found, person, created)
+                .await?;
+            let taken_back = records.len();
+            records.extend(self.notices(&found, person, created));
+            let outcomes = self.session.commit_change(replica, records).await?;
+            let stored = count_notices(outcomes.into_iter().skip(taken_back))?;
             if stored == 0 {
                 // Somebody else has deleted the newest message. The next step finds the older ones again.
                 return Ok(true);
             }
-            erased.messages += stored + found.earlier.len() as u64;
+            erased.messages += stored + found.earlier.len() as u64 - found.amendments;
         }
         let wiped = ChatChange::Wiped {
             person: person.into(),
@@ -191,10 +210,60 @@ impl Calls {
         Ok(true)
     }
 
+    /// Returns events that end a person's reactions, and name nobody. A reader who misses one learns from the notice after them that
+    /// it must load the room again.
+    async fn take_back_reactions(
+        &self,
+        replica: &Replica,
+        room: &str,
+        found: &Found,
+        person: &str,
+        created: u64,
+    ) -> Result<Vec<Record>, CallError> {
+        let mut reactions = found.reactions.clone();
+        reactions.retain(|(_, target, _)| found.earlier.binary_search(target).is_err());
+        if reactions.is_empty() {
+            return Ok(Vec::new());
+        }
+        let Some(reader) = replica.chat_reader(room).await? else {
+            return Ok(Vec::new());
+        };
+        let person = person.to_owned();
+        let search = move |reader: &ChatReader| {
+            let mut still_on = Vec::new();
+            for (offset, target, key) in reactions {
+                if reader.keys_of(target, &person)?.get(&key) == Some(&Some(offset)) {
+                    still_on.push((target, key));
+                }
+            }
+            Ok(still_on)
+        };
+        let still_on = replica.search_chat(&reader, search).await?;
+        let stamper = self.session.broker.stamper();
+        let records = still_on.into_iter().map(|(target, key)| {
+            let kind = EventKind::Reacted;
+            let body = Reacted { key, on: false }.to_data().body_from_backend("");
+            let mut record = stamper.record(&stamper.moment(), room.into(), None, body);
+            record.id.insert_str(0, kind.id_prefix());
+            record.headers = Event { kind, target }.headers();
+            record.binary_safe = true;
+            let check = AmendmentCheck {
+                created,
+                is_by_sender: false,
+                seen: None,
+                reactions_end: None,
+            };
+            record.extras.get_or_insert_default().amendment = Some(Box::new(check));
+            record
+        });
+        Ok(records.collect())
+    }
+
     fn notices(&self, found: &Found, person: &str, created: u64) -> Vec<Record> {
         let notices = found.messages.iter().map(|message| {
             let mut notice = self.notice(message, created);
-            if found.earlier.is_empty() {
+            // A device that was away must not recover past a reaction that is missing.
+            if found.earlier.is_empty() && found.amendments == 0 {
                 return notice;
             }
             let target = message.offset;

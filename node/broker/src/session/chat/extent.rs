@@ -79,6 +79,15 @@ impl<'a> Extent<'a> {
         }
     }
 
+    /// Returns whether a client can page by the offsets of `epoch`. An empty one stands for any history.
+    pub(super) async fn has_offsets_of(&self, replica: &Replica, epoch: &str) -> Result<bool, FetchError> {
+        match self.epoch.created_index() {
+            _ if epoch.is_empty() => Ok(true),
+            Some(_) => self.has_epoch(replica, epoch).await,
+            None => Ok(epoch.split('_').next() == Some(&self.epoch.cluster)),
+        }
+    }
+
     /// Returns whether `epoch` is that of the topic, or is from the time before the topic and holds for it.
     pub(super) async fn has_epoch(&self, replica: &Replica, epoch: &str) -> Result<bool, FetchError> {
         let Some((cluster, absence)) = Absence::parse(epoch) else {

@@ -33,6 +33,11 @@ pub enum NotStored {
     /// The write is refused until an operator acts. The text says what the operator must do.
     #[error("{0}")]
     Refused(String),
+    #[error("the leader's disk is full, or those of its followers: free some space")]
+    NoRoom,
+    /// A limit of the cluster is reached. The text names it.
+    #[error("{0}")]
+    AtLimit(String),
     /// A member is short of memory. The text names it.
     #[error("{0}")]
     NoMemory(String),
@@ -102,7 +107,7 @@ impl HiddenTopic {
             }
             _ => return Err(NotStored::Unconfirmed),
         };
-        Err(NotStored::Refused(format!("{} {reason}", self.name)))
+        Err(NotStored::AtLimit(format!("{} {reason}", self.name)))
     }
 }
 
@@ -154,9 +159,7 @@ impl Session {
 pub(crate) fn outcomes_of(result: PublishResult) -> Result<Vec<PublishOutcome>, NotStored> {
     match result {
         PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => Ok(outcomes),
-        PublishResult::NoRoom => Err(NotStored::Refused(
-            "the leader's disk is full, or those of its followers: free some space".to_owned(),
-        )),
+        PublishResult::NoRoom => Err(NotStored::NoRoom),
         PublishResult::NotLeader | PublishResult::Unreachable(_) => Err(AccessError::NotLeader.into()),
         PublishResult::Unknown => Err(NotStored::Unconfirmed),
     }

@@ -10,15 +10,15 @@ use std::{
 use tokio::time::timeout;
 use wiber_protocol::chat::{
     calls::Changes,
-    conversation::MAX_AT_ONCE,
-    people::{NewsPage, NewsPosition, REMOVALS_TOPIC},
+    conversation::{MAX_AT_ONCE, people_of},
+    people::{NewsKind, NewsPage, NewsPosition, REMOVALS_TOPIC},
     rooms::RoomChange,
 };
 use wiber_state::mutant::{self, Mutant};
 
 use super::{
     removals,
-    summaries::{counts, last_lines},
+    summaries::{WantedLine, counts, last_lines},
 };
 use crate::{
     platform::pauses::yield_if_slice_used,
@@ -37,7 +37,13 @@ impl Session {
     pub async fn news(&self, after: Option<NewsPosition>) -> Result<NewsPage, ReadError> {
         let changes = self.changes(after).await?;
         Ok(NewsPage {
-            news: changes.news.into_iter().map(|(news, _)| news).collect(),
+            // Released clients cannot read the kind `changed`.
+            news: changes
+                .news
+                .into_iter()
+                .map(|(news, _)| news)
+                .filter(|news| news.kind != NewsKind::Changed)
+                .collect(),
             lost: changes.lost,
             removals: changes.removals,
             next: changes.next,
@@ -99,17 +105,27 @@ impl Session {
 
 /// Describes the conversations and the rooms that have changed.
 async fn add_rows(replica: &Replica, changes: &mut Changes) -> Result<(), FetchError> {
-    let conversations = changes.news.iter().map(|(news, _)| news.channel.as_str().into());
+    let (of_conversations, of_rooms): (Vec<_>, Vec<_>) = changes
+        .news
+        .iter()
+        .map(|(news, _)| news)
+        .partition(|news| people_of(&news.channel).is_some());
+    let conversations = of_conversations.iter().map(|news| news.channel.as_str().into());
     let blocks = (changes.events.iter()).filter(|event| matches!(event.change, RoomChange::Block { .. }));
     let names: BTreeSet<Arc<str>> = conversations
         .chain(blocks.map(|event| event.topic.clone()))
         .collect();
     let mut wanted = Vec::new();
     for name in &names {
-        match counts(replica, name).await {
+        match counts(replica, name, &mut 0).await {
             Ok(found) => wanted.extend(found.map(|(row, last)| {
+                let end = row.high_watermark;
                 changes.rows.push(row);
-                (&**name, last.unwrap_or(0))
+                WantedLine {
+                    topic: name,
+                    offset: last.unwrap_or(0),
+                    end,
+                }
             })),
             Err(error) => tracing::warn!("the news of {name} have no row of the list: {error}"),
         }
@@ -117,17 +133,29 @@ async fn add_rows(replica: &Replica, changes: &mut Changes) -> Result<(), FetchE
     }
     // A room may have later messages than its last event here. They must stay hidden, because the gateway has yet to
     // learn who was removed before them.
-    let newest: BTreeMap<_, _> = changes.events.iter().map(|event| (&event.topic, event)).collect();
-    for (name, event) in newest {
+    let mut ends: BTreeMap<Arc<str>, u64> = changes
+        .events
+        .iter()
+        .map(|event| (event.topic.clone(), event.end))
+        .collect();
+    for news in of_rooms {
+        let end = ends.entry(news.channel.as_str().into()).or_default();
+        *end = news.offset.max(*end);
+    }
+    for (name, &end) in &ends {
         yield_if_slice_used().await;
         let state = replica.await_complete_state().await?;
         let is_same = state
             .topics
             .get(name)
-            .is_some_and(|topic| topic.created_index <= event.log_index);
-        if let Some((room, last)) = state.room_summary(name, 0, event.end).filter(|_| is_same) {
+            .is_some_and(|topic| topic.created_index <= changes.next.log_index);
+        if let Some((room, last)) = state.room_summary(name, 0, end).filter(|_| is_same) {
             changes.rooms.push(room);
-            wanted.push((&**name, last.unwrap_or(0)));
+            wanted.push(WantedLine {
+                topic: name,
+                offset: last.unwrap_or(0),
+                end,
+            });
         }
     }
     let mut lines = match last_lines(replica, &wanted, &mut 0).await {
@@ -137,8 +165,9 @@ async fn add_rows(replica: &Replica, changes: &mut Changes) -> Result<(), FetchE
     };
     for one in wanted[lines.len()..].chunks(1) {
         let loaded = Box::pin(last_lines(replica, one, &mut 0)).await;
-        let loaded = loaded
-            .inspect_err(|error| tracing::warn!("the news of {} have no row of the list: {error}", one[0].0));
+        let loaded = loaded.inspect_err(|error| {
+            tracing::warn!("the news of {} have no row of the list: {error}", one[0].topic);
+        });
         lines.push(loaded.ok().and_then(|mut line| line.pop()));
     }
     let mut lines = lines.into_iter();

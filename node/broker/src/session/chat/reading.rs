@@ -10,23 +10,26 @@ use wiber_protocol::{
         },
         conversation::{HEADER_SENDER, MAX_CONVERSATIONS},
         list_lines::ConversationQuery,
-        op::{HEADER_DELETED, HEADER_QUIET, PARTICIPANTS_FORMAT},
+        message::Event,
+        op::{HEADER_QUIET, PARTICIPANTS_FORMAT},
+        requests::UnreadQuery,
         rooms::Right,
     },
     job_op::HEADER_CONTENT_TYPE,
 };
 use wiber_state::{
-    Committed, Start as First,
+    Committed, Start as First, Topic,
     mutant::{self, Mutant},
 };
 
 use super::{
     CallError, Calls,
     extent::Extent,
+    messages::escaped_bytes,
     summaries::{cost_of, rows_of, unread_of},
     walk::Walk,
 };
-use crate::replica::Replica;
+use crate::{read::visit::Direction, replica::Replica};
 
 /// The size of a publication without its data, its id and its sender.
 const PUBLICATION_BYTES: usize = 128;
@@ -57,10 +60,15 @@ impl Calls {
             // A client from before an erasure may have messages that no notice names.
             first = first.max(extent.erasure_notice);
         }
+        let resumed = saved.as_ref().map(|saved| saved.offset);
         let can_resume = match saved.filter(|saved| (first..=extent.high_watermark).contains(&saved.offset)) {
             // At offset 0 the client has no records, so any epoch will do.
             Some(saved) => saved.offset == 0 || extent.has_epoch(&replica, &saved.epoch).await?,
             None => false,
+        };
+        let newest = match resumed {
+            Some(saved) if can_resume => newest_visible(&replica, &extent, saved).await?,
+            _ => extent.newest,
         };
         Ok(Opened {
             access: extent.access,
@@ -68,7 +76,7 @@ impl Calls {
             epoch: extent.epoch,
             log_start_offset: extent.log_start_offset,
             high_watermark: extent.high_watermark,
-            newest: extent.newest,
+            newest,
             can_resume,
         })
     }
@@ -88,28 +96,38 @@ impl Calls {
         };
         let has_start = match start {
             Start::After(offset) if offset > extent.high_watermark => false,
-            Start::After(1..) | Start::Before(1..) if !epoch.is_empty() => match extent.epoch.created_index()
-            {
-                Some(_) => extent.has_epoch(&replica, epoch).await?,
-                None => epoch.split('_').next() == Some(&extent.epoch.cluster),
-            },
+            Start::After(1..) | Start::Before(1..) => extent.has_offsets_of(&replica, epoch).await?,
             _ => true,
         };
         if !has_start {
             return Err(Declined::LostPosition.into());
         }
         let _turn = self.turn_to_read(&self.page_turns).await?;
-        let (mut messages, mut bytes) = (Vec::new(), 0);
+        let limit = limit.min(PAGE_MESSAGES);
+        let mut messages = Vec::new();
+        let mut bytes = 0;
+        let mut is_full = false;
         let mut add = |stored: Committed| {
-            bytes += published_bytes(&stored);
-            if stored.offset <= floor || bytes > PAGE_BYTES && !messages.is_empty() {
+            if stored.offset <= floor {
                 return ControlFlow::Break(());
             }
             *cost += cost_of(&stored);
-            messages.push(for_users(stored));
-            ControlFlow::Continue(())
+            if is_hidden(&stored, floor) {
+                return ControlFlow::Continue(());
+            }
+            bytes += published_bytes(&stored);
+            is_full = bytes > PAGE_BYTES && !messages.is_empty();
+            if !is_full {
+                messages.push(for_users(stored));
+                is_full = messages.len() as u64 == limit;
+            }
+            if is_full {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
         };
-        let mut query = extent.query(First::AtLeast(floor + 1), limit.min(PAGE_MESSAGES));
+        let mut query = extent.query(First::AtLeast(floor + 1), limit);
         match start {
             Start::After(offset) if offset >= floor => query.start = First::At(offset + 1),
             Start::Before(offset) if mutant::is_broken(Mutant::OlderPageOverlaps) => {
@@ -121,13 +139,13 @@ impl Calls {
         let may_have_more = match start {
             _ if limit == 0 || extent.high_watermark == 0 => extent.newest > 0,
             Start::Oldest | Start::After(_) => {
-                replica.visit_forwards(query, &mut add).await?;
-                messages.last().is_some_and(|last| last.offset < extent.newest)
+                replica.visit(query, Direction::Forwards, &mut add).await?;
+                is_full && messages.last().is_some_and(|last| last.offset < extent.newest)
             }
             Start::Newest | Start::Before(_) => {
-                replica.visit_backwards(query, &mut add).await?;
+                replica.visit(query, Direction::Backwards, &mut add).await?;
                 messages.reverse();
-                messages.first().is_some_and(|first| first.offset > extent.oldest)
+                is_full && messages.first().is_some_and(|first| first.offset > extent.oldest)
             }
         };
         Ok(HistoryPage {
@@ -136,6 +154,19 @@ impl Calls {
             high_watermark: extent.high_watermark,
             may_have_more,
         })
+    }
+
+    pub(super) async fn unread(&self, query: &UnreadQuery, cost: &mut u64) -> Result<Vec<u64>, CallError> {
+        self.session.rights.check_follow(">")?;
+        let replica = self.session.strong_replica().await?;
+        let markers: Vec<_> = query
+            .markers
+            .iter()
+            .map(|(person, read)| (&**person, *read))
+            .collect();
+        Ok(replica
+            .count_unread(&query.room, &markers, query.end, cost)
+            .await?)
     }
 
     pub(super) async fn list(
@@ -161,7 +192,7 @@ impl Calls {
             let Some((_, topic)) = unread.next().await.filter(|_| unread_total < MAX_UNREAD_TOTAL) else {
                 break;
             };
-            unread_total += unread_of(&replica, &query.person, &topic).await?;
+            unread_total += unread_of(&replica, &query.person, &topic, cost).await?;
             *cost += 2 * u64::from(!has_rows);
         }
         *cost += listed.cost() + unread.cost();
@@ -173,16 +204,45 @@ impl Calls {
     }
 }
 
+/// Returns whether a record is an edit or a reaction of a message that is hidden, because it is at or below `floor`.
+fn is_hidden(stored: &Committed, floor: u64) -> bool {
+    let target = Event::of(&stored.record).and_then(Event::amended);
+    target.is_some_and(|target| target <= floor) && !mutant::is_broken(Mutant::HiddenAmendmentShown)
+}
+
+/// Returns the offset of the last record that a subscription after the offset `saved` delivers, or 0.
+async fn newest_visible(replica: &Replica, extent: &Extent<'_>, saved: u64) -> Result<u64, CallError> {
+    let floor = extent.access.floor();
+    let may_hide = |topic: &Topic| floor > 0 && topic.has_amendments() || topic.may_have_orphans();
+    if saved >= extent.newest
+        || !replica
+            .state
+            .read()
+            .topics
+            .get(extent.topic)
+            .is_some_and(may_hide)
+    {
+        return Ok(extent.newest);
+    }
+    let mut newest = 0;
+    let mut visit = |stored: Committed| {
+        if stored.offset > saved && is_hidden(&stored, floor) {
+            return ControlFlow::Continue(());
+        }
+        newest = stored.offset;
+        ControlFlow::Break(())
+    };
+    let query = extent.query(First::AtLeast(1), 1);
+    Box::pin(replica.visit(query, Direction::Backwards, &mut visit)).await?;
+    Ok(newest)
+}
+
 /// Estimates the size of a record as a publication in JSON.
 fn published_bytes(Committed { record, .. }: &Committed) -> usize {
-    let escaped = |byte: u8| match byte {
-        b'"' | b'\\' | b'\n' => 2,
-        ..b' ' => 6,
-        _ => 1,
-    };
-    let data = str::from_utf8(&record.body)
-        .map_or(record.body.len() * 4 / 3, |text| text.bytes().map(escaped).sum());
-    PUBLICATION_BYTES + record.id.len() + record.header(HEADER_SENDER).map_or(0, str::len) + data
+    PUBLICATION_BYTES
+        + record.id.len()
+        + record.header(HEADER_SENDER).map_or(0, str::len)
+        + escaped_bytes(&record.body)
 }
 
 fn for_users(
@@ -193,8 +253,10 @@ fn for_users(
         ..
     }: Committed,
 ) -> StoredMessage {
+    let of_event = Event::of(&record).map(|event| event.kind.header());
     (record.headers).retain(|(name, _)| {
-        [HEADER_SENDER, HEADER_QUIET, HEADER_DELETED].contains(&name.as_str())
+        [HEADER_SENDER, HEADER_QUIET].contains(&name.as_str())
+            || of_event == Some(name)
             || name.eq_ignore_ascii_case(HEADER_CONTENT_TYPE)
     });
     StoredMessage {

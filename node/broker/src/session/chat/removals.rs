@@ -13,6 +13,7 @@ use crate::{
     replica::Replica,
     rights::ClusterRight,
     session::{ReadError, Session},
+    write::log_format::Release,
 };
 
 /// The hidden topic of user removals. When the topic is full, it does not discard old removals to make room. A removal
@@ -55,7 +56,7 @@ impl Session {
     /// Returns the last removal of each of these users, with a strong read.
     pub async fn removals(&self, people: &[String]) -> Result<Vec<Removal>, ReadError> {
         let removals = self.last_removals(people).await?;
-        self.refuse_old_gateway().await?;
+        self.refuse_old_gateway(Release::V0_4).await?;
         Ok(removals)
     }
 

@@ -28,17 +28,17 @@ const ROWS_PER_COST: u64 = 8;
 
 /// Returns the error for a change that `apply` has refused, or whose outcome is unknown.
 pub(super) fn refusal(outcome: PublishOutcome) -> CallError {
-    let refused = |reason: &str| NotStored::Refused(reason.to_owned()).into();
+    let at_limit = |reason: &str| NotStored::AtLimit(reason.to_owned()).into();
     match outcome {
         PublishOutcome::Chat(ChatOutcome::Refused(refusal)) => Declined::Refused(refusal).into(),
         PublishOutcome::NeedsFormat(_) => Declined::NeedsFormat.into(),
         PublishOutcome::DeleteDenied => Declined::DeleteDenied.into(),
         PublishOutcome::NoSuchGroup => Declined::NoQueue.into(),
-        PublishOutcome::TooManyTopics => refused("a room needs a topic: raise limits.max_topics"),
+        PublishOutcome::TooManyTopics => at_limit("a room needs a topic: raise limits.max_topics"),
         PublishOutcome::TooManyTracked => {
-            refused("jobs are tracked records: raise limits.max_tracked_records")
+            at_limit("jobs are tracked records: raise limits.max_tracked_records")
         }
-        PublishOutcome::TopicFull => refused("the queue is full"),
+        PublishOutcome::TopicFull => NotStored::Refused("the queue is full".to_owned()).into(),
         _ => NotStored::Unconfirmed.into(),
     }
 }
@@ -50,14 +50,24 @@ fn page_size(limit: u64) -> usize {
 impl Calls {
     /// Returns the replica, if the cluster has a log format with rooms.
     pub(super) async fn replica_with_rooms(&self) -> Result<Arc<Replica>, CallError> {
+        self.replica_in_format(PARTICIPANTS_FORMAT, Declined::NeedsFormat)
+            .await
+    }
+
+    /// Returns the replica, or fails with `refusal` if the cluster's log format is below `format`.
+    pub(super) async fn replica_in_format(
+        &self,
+        format: u32,
+        refusal: Declined,
+    ) -> Result<Arc<Replica>, CallError> {
         let replica = self.replica()?;
-        let has_rooms = || replica.log_format.current() >= PARTICIPANTS_FORMAT;
-        if !has_rooms() {
+        let has_format = || replica.log_format.current() >= format;
+        if !has_format() {
             // A new cluster is about to get the newest format.
             if self.session.strong_replica().await?.log_format.is_new() {
                 return Err(AccessError::NotLeader.into());
-            } else if !has_rooms() {
-                return Err(Declined::NeedsFormat.into());
+            } else if !has_format() {
+                return Err(refusal.into());
             }
         }
         Ok(replica)

@@ -88,15 +88,15 @@ async fn read_back(
         }
         let end = *shown.get_or_insert(ReadEnd::from(&unread));
         let (mut lines, mut starts) = (Vec::new(), Vec::with_capacity(page.len()));
-        for committed in &page {
+        for committed in page.iter().filter(|committed| !replica.is_orphan(committed)) {
             starts.push(lines.len());
             write(committed, &mut lines);
         }
-        let kept_from = start_of_fitting_lines(&starts, lines.len(), left_bytes, pages.is_empty());
+        let kept_from = start_of_fitting_lines(&starts, lines.len(), left_bytes, left_bytes == max_bytes);
         left_bytes -= (lines.len() - kept_from).min(left_bytes);
         lines.drain(..kept_from);
         pages.push_front(lines);
-        query.limit -= count;
+        query.limit -= starts.len() as u64;
         if kept_from > 0 || query.limit == 0 || (page.len() as u64) < count {
             return Ok(Some((pages, end)));
         }

@@ -3,9 +3,9 @@
 //!
 //! The copies use disk space that is reserved for cleaning, so an erasure cannot fill a disk.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use wiber_protocol::upkeep::Upkeep;
 
 use super::{commit, copy::CHUNK_BYTES};
@@ -15,6 +15,9 @@ use crate::{
     timings::COMMIT_TIMEOUT,
     upkeep::{disk_space::members, log_format::SwitchError},
 };
+
+/// How long an erasure waits for the deletion of the edits and reactions whose messages are gone. Its client then asks again.
+const ORPHANS_WAIT: Duration = Duration::from_secs(2);
 
 /// The reason why an erasure could not be started or cancelled.
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +69,8 @@ impl Replica {
         if self.log_format.current() < 3 {
             return Err(EraseError::OldFormat);
         }
-        if self.state.read().next_work_ms() == Some(0) {
+        let has_no_orphans = self.await_orphans_deleted(Instant::now() + ORPHANS_WAIT).await;
+        if !has_no_orphans || self.state.read().next_work_ms() == Some(0) {
             return Err(EraseError::Deleting);
         }
         let attempt = async {

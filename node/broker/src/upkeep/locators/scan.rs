@@ -14,7 +14,7 @@ use wiber_state::{PlacedRecords, SegmentContents, Topic, mutant, next_lamport};
 use wiber_storage::{FramePosition, StoredEntry};
 
 use crate::{
-    index::{Coverage, Locator, Row, Spot, TopicKey},
+    index::{ChatRows, Coverage, Locator, Row, Spot, TopicKey},
     read::live::{LiveReader, entry_deleted_error, invalid_data_error},
 };
 
@@ -35,6 +35,7 @@ const READ_BYTES: usize = 1 << 20;
 
 /// The rows of one topic that a scan has made so far.
 struct TopicDraft {
+    key: TopicKey,
     rows: Vec<Row>,
     encoded_bytes: u64,
     is_dense: bool,
@@ -75,6 +76,7 @@ struct Scan<'a> {
     contents: Option<SegmentContents>,
     topics: BTreeMap<TopicKey, usize>,
     drafts: Vec<TopicDraft>,
+    chat_rows: ChatRows,
     /// The name of the node that received the previous record.
     node: Bytes,
     log_bytes: u64,
@@ -89,6 +91,7 @@ pub(crate) fn locate(reader: &LiveReader, entries: Range<u64>, max_bytes: u64) -
         contents: None,
         topics: BTreeMap::new(),
         drafts: Vec::new(),
+        chat_rows: ChatRows::default(),
         node: Bytes::new(),
         log_bytes: 0,
         has_copies: false,
@@ -116,7 +119,7 @@ pub(crate) fn locate(reader: &LiveReader, entries: Range<u64>, max_bytes: u64) -
         rows.sort_by_key(|row| (row.placed.offsets.end, row.placed.address));
         (key, rows)
     });
-    Ok(Locator::in_memory(&coverage, topics))
+    Ok(scan.chat_rows.into_locator(&coverage, topics))
 }
 
 /// Reads at least the first of `entries`, even if a later one is damaged.
@@ -179,8 +182,9 @@ impl Scan<'_> {
 
     fn entry_topic(&mut self, name: &str, topic: &Topic, base_offset: u64) -> EntryTopic {
         let draft = self.topics.entry(TopicKey::new(name, topic.created_index));
-        let draft = *draft.or_insert_with(|| {
+        let draft = *draft.or_insert_with_key(|key| {
             self.drafts.push(TopicDraft {
+                key: key.clone(),
                 rows: Vec::with_capacity(1),
                 encoded_bytes: 0,
                 // A queue loads whole entries for its deliveries.
@@ -305,7 +309,14 @@ impl Scan<'_> {
                 node: self.node.clone(),
             }
         });
-        let bytes = (draft.needs_sizes).then(|| batch.stored_bytes(record));
+        let bytes = if record.may_concern_chat {
+            let decoded = batch.record(record.bytes.start).map_err(invalid_data_error)?;
+            self.chat_rows
+                .add(&draft.key, &decoded, numbering.offset, placed.place.index);
+            Some(Ok(decoded.stored_bytes()))
+        } else {
+            (draft.needs_sizes).then(|| batch.stored_bytes(record))
+        };
         draft.add(Row {
             placed: PlacedRecords {
                 offsets: numbering.offset..numbering.offset + 1,

@@ -530,6 +530,30 @@ fn erased_messages_that_stay_on_a_device_are_detected() {
 }
 
 #[test]
+fn edits_and_reactions_that_outlive_their_message_are_detected() {
+    assert_detected_as(Mutant::OrphansShown, "is shown, but was deleted");
+    assert_detected_as(Mutant::TrimLeavesOrphans, "orphan");
+    assert_detected_as(Mutant::AmendmentOutlivesTarget, "is stored without its message");
+}
+
+#[test]
+fn wrong_reactions_and_counts_are_detected() {
+    assert_detected_as(Mutant::OutdatedReactionStored, "changes nothing");
+    assert_detected_as(Mutant::MergeKeepsOldReaction, "a page of");
+    assert_detected_as(Mutant::UnreadEstimated, "unread");
+}
+
+#[test]
+fn edits_and_reactions_that_a_checkpoint_forgets_are_detected() {
+    assert_detected_as(Mutant::AmendmentsNotSaved, "");
+}
+
+#[test]
+fn edits_and_reactions_of_hidden_messages_are_detected() {
+    assert_detected_as(Mutant::HiddenAmendmentShown, "outside the time");
+}
+
+#[test]
 fn messages_without_exactly_one_job_are_detected() {
     assert_detected_as(Mutant::AnnouncedTwice, "gets a second job");
     assert_detected_as(Mutant::AnnouncementSkipsMessages, "has no job");

@@ -6,7 +6,6 @@ use std::{sync::Arc, time::Duration};
 use serde_json::json;
 use tokio::time::Instant;
 use wiber_broker::{
-    Served,
     budget::output::Account,
     platform::runtime,
     read::render::WriteRecord,
@@ -15,6 +14,7 @@ use wiber_broker::{
 use wiber_protocol::chat::{
     calls::{Call, Caller, Listable, NewMessage, Position, Reply, Start},
     op::PARTICIPANTS_FORMAT,
+    requests::Response,
     rooms::Right,
 };
 use wiber_sim::{clients::Wire, run::with_healthy_cluster};
@@ -156,7 +156,7 @@ fn a_login_without_the_right_is_refused_each_kind_of_call() {
                 );
                 for call in calls_of_ada() {
                     let is_allowed = may_read && (publish == ">" || !matches!(call, Call::Send(_)));
-                    let error = calls.serve(call.clone(), &mut 0).await.err();
+                    let error = calls.serve(call.clone().into(), &mut 0).await.err();
                     let is_forbidden = error
                         .as_ref()
                         .map(|error| format!("{error:?}").contains("Forbidden"));
@@ -171,7 +171,7 @@ fn a_login_without_the_right_is_refused_each_kind_of_call() {
                         ..Listable::default()
                     },
                 };
-                let Ok(Served::Reply(Reply::List(page))) = calls.serve(list, &mut 0).await else {
+                let Ok(Response::Reply(Reply::List(page))) = calls.serve(list.into(), &mut 0).await else {
                     panic!("no list");
                 };
                 assert_eq!(

@@ -10,7 +10,7 @@ pub enum Declined {
     Denied,
     #[error("the offset is not of this history")]
     LostPosition,
-    #[error("the messages after `seen` are deleted or too many to search")]
+    #[error("messages after `seen` are deleted")]
     CannotTell,
     #[error("the message would create a topic")]
     NeedsTopic,
@@ -24,7 +24,9 @@ pub enum Declined {
     Overloaded,
     #[error("the topic is no room; its first participant makes it one")]
     NotARoom,
-    #[error("no conversation or room has a message at this offset; the notice of a deletion is no message")]
+    #[error(
+        "no conversation or room has a message at this offset; the notice of a deletion, an edit or a reaction is no message"
+    )]
     NoSuchMessage,
     #[error("the topic has the setting deny_delete")]
     DeleteDenied,
@@ -32,6 +34,10 @@ pub enum Declined {
     NoQueue,
     #[error(transparent)]
     Refused(ChatRefusal),
+    #[error("edits and reactions need log format 8: run `wiber switch-format`")]
+    NeedsAmendments,
+    #[error("a message takes 50 different reactions, and 20 of each person")]
+    TooManyReactions,
 }
 
 impl Declined {
@@ -40,7 +46,8 @@ impl Declined {
         match self {
             Self::Denied => "not_permitted",
             Self::LostPosition | Self::CannotTell => "unknown_seen",
-            Self::NeedsFormat => "needs_upgrade",
+            Self::NeedsFormat | Self::NeedsAmendments => "needs_upgrade",
+            Self::TooManyReactions => "too_many_reactions",
             Self::NeedsTopic | Self::NeedsSearch | Self::Overloaded => "unavailable",
             Self::NotARoom => "not_a_room",
             Self::NoSuchMessage => "no_such_message",
@@ -64,6 +71,7 @@ impl Declined {
 wire! { Compact:
     enum Declined {
         0 => Denied, 1 => LostPosition, 2 => CannotTell, 3 => NeedsTopic, 4 => NeedsSearch, 5 => NeedsFormat, 6 => Overloaded,
-        7 => NotARoom, 8 => NoSuchMessage, 9 => DeleteDenied, 10 => NoQueue, 11 => Refused(refusal),
+        7 => NotARoom, 8 => NoSuchMessage, 9 => DeleteDenied, 10 => NoQueue, 11 => Refused(refusal), 12 => NeedsAmendments,
+        13 => TooManyReactions,
     }
 }

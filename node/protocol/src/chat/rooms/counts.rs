@@ -14,6 +14,11 @@ use crate::{
     wire,
 };
 
+/// The state keeps this many runs of a topic's quiet messages, and of a person's own messages after their marker.
+pub const MAX_RUNS: usize = 256;
+/// A count of unread messages is exact up to this number. A higher one is at least this number.
+pub const EXACT_UNREAD: u64 = 1_000;
+
 /// The first offset of a range, and the offset after it.
 type Run = (u64, u64);
 
@@ -28,6 +33,15 @@ pub struct Participation {
 }
 
 impl Participation {
+    /// Returns the offset from which on `own` is known to be complete. The state merges older runs.
+    pub fn own_complete_from(&self) -> u64 {
+        let may_lack_runs = self.own.len() + 1 >= MAX_RUNS;
+        self.own
+            .first()
+            .filter(|_| may_lack_runs)
+            .map_or(0, |oldest| oldest.0)
+    }
+
     pub fn access(&self) -> Access {
         self.grant.access(self.joined_after)
     }
@@ -57,14 +71,32 @@ impl Tally {
     /// Counts a participant's unread messages up to the offset `last`. The count can be too high if the marker lies
     /// among the older messages.
     pub fn unread(&self, row: &Participation, last: u64) -> u64 {
-        let overlap = |one: Run, other: Run| one.1.min(other.1).saturating_sub(one.0.max(other.0));
-        let of_others = |run: Run| {
-            let run = (run.0.max(row.read + 1), run.1.min(last + 1));
-            overlap(run, run) - row.own.iter().map(|own| overlap(*own, run)).sum::<u64>()
-        };
-        let later = self.runs.iter().take_while(|run| run.1 > row.read + 1);
-        later.map(|run| of_others(*run)).sum::<u64>() + self.older.min(of_others((0, self.covered)))
+        let offsets = (row.read + 1, last + 1);
+        let older = of_others(row, (offsets.0, offsets.1.min(self.covered)));
+        self.count_in_runs(row, offsets) + self.older.min(older)
     }
+
+    /// Counts the messages of other people after the offset `after` up to `last`. Fails with a lower bound if the runs
+    /// do not reach back that far.
+    pub fn count_after(&self, row: &Participation, after: u64, last: u64) -> Result<u64, u64> {
+        let covered = if self.older == 0 { 0 } else { self.covered };
+        let first = covered.max(row.own_complete_from()).max(after + 1);
+        let count = self.count_in_runs(row, (first, last + 1));
+        if first == after + 1 { Ok(count) } else { Err(count) }
+    }
+
+    fn count_in_runs(&self, row: &Participation, (first, end): Run) -> u64 {
+        let later = self.runs.iter().take_while(|run| run.1 > first);
+        later
+            .map(|run| of_others(row, (run.0.max(first), run.1.min(end))))
+            .sum()
+    }
+}
+
+/// Counts the offsets of `run` that are not the participant's own messages.
+fn of_others(row: &Participation, run: Run) -> u64 {
+    let overlap = |other: Run| run.1.min(other.1).saturating_sub(run.0.max(other.0));
+    overlap(run) - row.own.iter().map(|own| overlap(*own)).sum::<u64>()
 }
 
 /// A room as it was when it ended at `high_watermark`.

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import re
 from dataclasses import dataclass
 from datetime import datetime, timezone
 from typing import Any, Generic, Literal, TypeVar
-from urllib.parse import unquote
 
-from .message import Record, type_of
+from .chat_data import data_of, sender_and_data
+from .message import Record
 
 _NOTICE_ID = re.compile("deleted:[0-9a-f]{32}")
 T = TypeVar("T")
@@ -52,6 +51,67 @@ class ChatMessage:
     deletes: int | None
     time: datetime
 
+    @property
+    def event(self) -> Literal["edited", "reacted"] | None:
+        """Set in the record of an edit or a reaction. Its `data` is the new data, or has `key` and `on`."""
+        return vars(self).get("_event")
+
+    @property
+    def target(self) -> int | None:
+        """The offset of the message that `event` changes."""
+        return vars(self).get("_target")
+
+
+@dataclass(frozen=True)
+class Reaction:
+    """The reactions to a message with one key."""
+
+    key: str
+    count: int
+    #: Whether the `user` for whom the page was read has reacted so.
+    mine: bool
+
+
+@dataclass(frozen=True)
+class ShownMessage:
+    """A message as people see it."""
+
+    offset: int
+    #: The id that the sender has given.
+    id: str
+    user: str | None
+    time: datetime
+    #: The newest version: a text, a JSON value, or bytes.
+    data: Any
+    #: The time of the newest edit.
+    edited: datetime | None
+    #: Sorted by their keys.
+    reactions: list[Reaction]
+
+
+@dataclass(frozen=True)
+class MessagePage:
+    """The answer to `Chat.messages`."""
+
+    #: Oldest first.
+    messages: list[ShownMessage]
+    more_before: bool
+    more_after: bool
+    #: Tells this history from others of the same name. Pass it back with each of its offsets.
+    epoch: str
+    #: The page shows the effects of all records up to this offset.
+    offset: int
+
+
+@dataclass(frozen=True)
+class Amended:
+    """The answer to `Chat.edit` and `Chat.react`."""
+
+    #: The offset of the change's own record. `None` if a reaction has changed nothing.
+    offset: int | None
+    #: Whether an earlier call has stored the change with this id.
+    duplicate: bool
+
 
 @dataclass(frozen=True)
 class LastMessage:
@@ -62,6 +122,16 @@ class LastMessage:
     #: At most 200 characters and an ellipsis. `None` if the message is not UTF-8.
     text: str | None
     time: datetime
+
+    @property
+    def data(self) -> Any:
+        """The whole message, if it has at most 1 KiB as JSON. Otherwise `None`."""
+        return vars(self).get("_data")
+
+    @property
+    def edited(self) -> datetime | None:
+        """The time of the newest edit, which `text` and `data` follow."""
+        return vars(self).get("_edited")
 
 
 @dataclass(frozen=True)
@@ -136,8 +206,8 @@ def participant_of(row: dict[str, Any]) -> Participant:
 def conversation_of(row: dict[str, Any]) -> Conversation:
     is_room, last = row.get("room", False), row.get("last")
     if last:
-        time = datetime.fromtimestamp(last["at_ms"] / 1000, timezone.utc)
-        last = LastMessage(last["offset"], last["sender"], last["text"], time)
+        released = LastMessage(last["offset"], last["sender"], last["text"], _time_of(last["at_ms"]))
+        last = _extended(released, data=data_of(last), edited=_edited_of(last))
     return Conversation(
         topic=row["topic"],
         is_room=is_room,
@@ -154,37 +224,43 @@ def conversation_of(row: dict[str, Any]) -> Conversation:
 
 
 def message_of(record: Record) -> ChatMessage:
-    sender, data = _sender_and_data(record)
+    sender, data = sender_and_data(record)
     quiet, target = "wiber-quiet" in record.headers, record.headers.get("wiber-deleted", "")
     # Before 0.5.0, any message could have this header. Only a notice also has such an id.
     deletes = int(target) if target.isdecimal() and _NOTICE_ID.fullmatch(record.id) else None
-    return ChatMessage(record.topic, record.offset, record.id, sender, data, quiet, deletes, record.time)
+    message = ChatMessage(record.topic, record.offset, record.id, sender, data, quiet, deletes, record.time)
+    for event in "edited", "reacted":
+        target = record.headers.get(f"wiber-{event}", "")
+        if record.id.startswith(f"{event}:") and target.isdecimal():
+            return _extended(message, event=event, target=int(target))
+    return message
 
 
-def _refuse_constant(name: str) -> None:
-    raise ValueError(f"{name} is not JSON")
+def message_page_of(page: dict[str, Any]) -> MessagePage:
+    messages = [
+        ShownMessage(
+            offset=of["offset"],
+            id=of["id"],
+            user=of["user"],
+            time=_time_of(of["time"]),
+            data=data_of(of),
+            edited=_edited_of(of),
+            reactions=[Reaction(each["key"], each["count"], each["mine"]) for each in of.get("reactions", [])],
+        )
+        for of in page["messages"]
+    ]
+    return MessagePage(messages, page["more_before"], page["more_after"], page["epoch"], page["offset"])
 
 
-def _sender_and_data(record: Record) -> tuple[str | None, Any]:
-    """Decodes a message as the users' port does. A person's record has no content type, so its content decides."""
-    sender = record.headers.get("sender")
-    if record.body != record.text.encode():
-        return sender, record.body
-    is_plain = (type_of(record.headers) or "").lower().startswith("text/plain")
-    if is_plain and not record.text.lstrip().startswith(("{", "[")):
-        return _split_sender(record, sender)
-    try:
-        return sender, json.loads(record.text, parse_constant=_refuse_constant)
-    except (ValueError, RecursionError):
-        return _split_sender(record, sender)
+def _time_of(ms: int) -> datetime:
+    return datetime.fromtimestamp(ms / 1000, timezone.utc)
 
 
-def _split_sender(record: Record, sender: str | None) -> tuple[str | None, str]:
-    """Removes the prefix `<sender>: `. Without the header, it counts only if it names one of the two people."""
-    if sender is not None:
-        return sender, record.text.removeprefix(f"{sender}: ")
-    people = record.topic.split(":")[1:] if record.topic.startswith("dm:") else []
-    for name in filter(None, [*people, *map(unquote, people)]):
-        if record.text.startswith(f"{name}: "):
-            return name, record.text.removeprefix(f"{name}: ")
-    return None, record.text
+def _edited_of(fields: dict[str, Any]) -> datetime | None:
+    return _time_of(fields["edited"]) if "edited" in fields else None
+
+
+def _extended(value: T, **later: object) -> T:
+    """Adds values for the properties of a released class. New fields would break programs that construct or compare it."""
+    vars(value).update({f"_{name}": of for name, of in later.items()})
+    return value

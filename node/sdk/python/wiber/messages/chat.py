@@ -11,9 +11,11 @@ from typing import Any, Literal, get_args
 from ..connections.connection import Answer
 from ..connections.threads import blocking, on_loop
 from ..forms.chat import (
+    Amended,
     ChatMessage,
     Conversation,
     Erased,
+    MessagePage,
     Page,
     Participant,
     ParticipantPage,
@@ -22,6 +24,7 @@ from ..forms.chat import (
     Sent,
     conversation_of,
     message_of,
+    message_page_of,
     participant_of,
 )
 from ..forms.errors import OutcomeUnknown, Refused
@@ -68,7 +71,7 @@ class Chat:
             id: Within ten minutes, a message with the same id is stored once. Default: a new id.
             seen: The newest offset that the sender had read when writing. Later messages stay unread, and a repeat
                 with the same `id` and `seen` is recognised however late it comes, or else raises `UnknownSeen`.
-            quiet: The message is never unread, and never the last line of a list. Use it for reactions and edits.
+            quiet: The message is never unread, and never the last line of a list.
         """
         sent_id = new_id() if id is None else word(id, "an id")
         head = line(
@@ -82,6 +85,76 @@ class Chat:
         return Sent(sent_id, int(answer.words[3]), answer.words[1] == "duplicate" and id is not None)
 
     send = blocking(asend)
+
+    @on_loop
+    async def aedit(
+        self,
+        topic: str,
+        offset: int,
+        data: Any,
+        *,
+        user: str | None = None,
+        id: str | int | None = None,
+        seen: int | None = None,
+        epoch: str | None = None,
+    ) -> Amended:
+        """Replaces the data of a message. Raises `Refused` with the code `no_such_message` if the message is gone.
+
+        Args:
+            user: The message must be this person's. Default: anybody's.
+            id: Recognises a repeat, as for `send`. Default: a new id.
+            seen: Recognises a late repeat, as for `send`.
+            epoch: The `epoch` of the page from which `offset` comes. Default: any history.
+        """
+        keys = _keys(topic, user=user, epoch=epoch, offset=offset, seen=seen)
+        return await self._amend("edit", {**keys, "data": _json_of(topic, data)}, id)
+
+    edit = blocking(aedit)
+
+    @on_loop
+    async def areact(
+        self,
+        topic: str,
+        offset: int,
+        person: str,
+        key: str,
+        *,
+        on: bool = True,
+        id: str | int | None = None,
+        seen: int | None = None,
+        epoch: str | None = None,
+    ) -> Amended:
+        """Adds a person's reaction to a message, such as an emoji. `on=False` takes it back. The other options are
+        those of `edit`.
+        """
+        keys = _keys(topic, user=person, epoch=epoch, offset=offset, seen=seen)
+        return await self._amend("react", {**keys, "key": _json(key), "on": _json(_flag(on, "on"))}, id)
+
+    react = blocking(areact)
+
+    @on_loop
+    async def amessages(
+        self,
+        topic: str,
+        *,
+        user: str | None = None,
+        limit: int = 50,
+        before: int | None = None,
+        after: int | None = None,
+        around: int | None = None,
+        epoch: str | None = None,
+    ) -> MessagePage:
+        """Returns up to 300 messages as people see them: with their newest data and their reactions, and without quiet
+        records. Give at most one of the offsets `before`, `after` and `around`.
+
+        Args:
+            user: Shows what this person may see, and marks their reactions as `mine`. Default: all messages.
+            epoch: The `epoch` of the page from which the offset comes. Default: any history.
+        """
+        keys = _keys(topic, user=user, epoch=epoch, limit=limit, before=before, after=after, around=around)
+        return message_page_of((await self._read(_call("messages", keys))).document)
+
+    messages = blocking(amessages)
 
     @on_loop
     async def aconversations(self, person: str, *, after: str | None = None, limit: int = 20) -> Page[Conversation]:
@@ -109,8 +182,8 @@ class Chat:
 
     @on_loop
     async def ahistory(self, topic: str, *, before: int | None = None, limit: int = 50) -> list[ChatMessage]:
-        """Returns the newest messages below the offset `before`, oldest first, with quiet ones and the notices of
-        deletions. It applies no participant's rights.
+        """Returns the newest messages below the offset `before`, oldest first, with quiet ones, edits, reactions and
+        the notices of deletions. It applies no participant's rights.
 
         To page backwards, pass the `offset` of a page's first message as `before`, until a page is empty.
         """
@@ -227,6 +300,15 @@ class Chat:
 
     erase_user = blocking(aerase_user)
 
+    async def _amend(self, name: str, keys: dict[str, bytes], id: str | int | None) -> Amended:
+        sent_id = new_id() if id is None else word(id, "an id")
+        try:
+            stored = (await self._change(_call(name, {**keys, "id": _json(sent_id)}))).document
+        except OutcomeUnknown as error:
+            error.ids = (sent_id,)
+            raise
+        return Amended(stored["offset"], stored["duplicate"] and id is not None)
+
     async def _erase_rows(self, command: bytes) -> dict[str, int]:
         counts = {"rooms": 0, "blocks": 0, "messages": 0}
         while True:
@@ -315,9 +397,24 @@ def _cursor(after: str | None) -> str | None:
     return after
 
 
+def _keys(topic: str, *, user: str | None, epoch: str | None, **numbers: int | None) -> dict[str, bytes]:
+    """Returns the given keys of a call, with their values as JSON."""
+    keys = {"channel": one_topic(topic), "user": None if user is None else check_person(user), "epoch": epoch}
+    given = {**keys, **{name: _optional(number) for name, number in numbers.items()}}
+    return {name: _json(value) for name, value in given.items() if value is not None}
+
+
+def _call(name: str, keys: dict[str, bytes]) -> bytes:
+    return b"CALL %b {%b}\n" % (name.encode(), b",".join(b"%b:%b" % (_json(key), of) for key, of in keys.items()))
+
+
+def _json(value: object) -> bytes:
+    return json.dumps(value, ensure_ascii=False).encode()
+
+
 def _json_of(topic: str, data: Any) -> bytes:
     if isinstance(data, str):
-        return json.dumps(data, ensure_ascii=False).encode()
+        return _json(data)
     kind, body = encoded(data, f"the data for {topic}")
     if kind != JSON_TYPE:
         raise TypeError("a person sends a text or a JSON value, not bytes; store them elsewhere, and send their name")

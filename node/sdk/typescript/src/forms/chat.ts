@@ -1,6 +1,7 @@
 /** The values that `Chat` returns, and how they look in the line protocol. */
 
-import { type StoredRecord, typeOf } from "./message.js";
+import { type DataFields, dataOf, senderAndData } from "./chat-data.js";
+import type { StoredRecord } from "./message.js";
 
 /** What a participant may do: subscribe, publish, read the history, and see who is there. */
 export type Right = "sub" | "pub" | "hst" | "prs";
@@ -42,6 +43,53 @@ export interface ChatMessage<Data = unknown> {
   /** In the notice of a deletion, the offset of the deleted message. */
   deletes: number | null;
   time: Date;
+  /** Only in the record of an edit or a reaction. Its `data` is the new data, or `{ key, on }`. */
+  event?: "edited" | "reacted";
+  /** The offset of the message that `event` changes. */
+  target?: number;
+}
+
+/** A message as people see it. Nothing checks that `data` is a `Data`. */
+export interface ShownMessage<Data = unknown> {
+  offset: number;
+  /** The id that the sender has given. */
+  id: string;
+  user: string | null;
+  time: Date;
+  /** The newest version: a text, a JSON value, or bytes. */
+  data: Data;
+  /** The time of the newest edit. */
+  edited: Date | null;
+  /** Sorted by their keys. */
+  reactions: Reaction[];
+}
+
+/** The reactions to a message with one key. */
+export interface Reaction {
+  key: string;
+  count: number;
+  /** Whether the `user` for whom the page was read has reacted so. */
+  mine: boolean;
+}
+
+/** The answer to `Chat.messages`. */
+export interface MessagePage<Data = unknown> {
+  /** Oldest first. */
+  messages: ShownMessage<Data>[];
+  moreBefore: boolean;
+  moreAfter: boolean;
+  /** Tells this history from others of the same name. Pass it back with each of its offsets. */
+  epoch: string;
+  /** The page shows the effects of all records up to this offset. */
+  offset: number;
+}
+
+/** The answer to `Chat.edit` and `Chat.react`. */
+export interface Amended {
+  /** The offset of the change's own record. `null` if a reaction has changed nothing. */
+  offset: number | null;
+  /** Whether an earlier call has stored the change with this id. */
+  duplicate: boolean;
 }
 
 /** The beginning of the newest message that is not quiet. */
@@ -51,6 +99,10 @@ export interface LastMessage {
   /** At most 200 characters and an ellipsis. `null` if the message is not UTF-8. */
   text: string | null;
   time: Date;
+  /** The whole message, if it has at most 1 KiB as JSON. It is not enumerable. */
+  readonly data?: unknown;
+  /** The time of the newest edit, which `text` and `data` follow. It is not enumerable. */
+  readonly edited?: Date | null;
 }
 
 /** A conversation or a room, as one person sees it. */
@@ -122,8 +174,12 @@ export interface ConversationFields {
   read: number;
   read_by_other: number;
   unread: number;
-  last?: Omit<LastMessage, "time"> & { at_ms: number };
+  last?: LastMessageFields;
 }
+
+/** @internal */
+export type LastMessageFields = Pick<LastMessage, "offset" | "sender" | "text"> &
+  DataFields & { at_ms: number; edited?: number };
 
 /** @internal */
 export function conversationOf({ room = false, last, ...row }: ConversationFields): Conversation {
@@ -138,7 +194,7 @@ export function conversationOf({ room = false, last, ...row }: ConversationField
     read: row.read,
     readByOther: room ? null : row.read_by_other,
     unread: row.unread,
-    last: last ? { offset: last.offset, sender: last.sender, text: last.text, time: new Date(last.at_ms) } : null,
+    last: last ? lastMessageOf(last) : null,
   };
 }
 
@@ -148,31 +204,42 @@ export function messageOf(record: StoredRecord): ChatMessage {
   const [sender, data] = senderAndData(record);
   // Before 0.5.0, any message could have this header. Only a notice also has such an id.
   const deletes = (/^deleted:[0-9a-f]{32}$/.test(id) && Number(headers["wiber-deleted"])) || null;
-  return { topic, offset, id, sender, data, quiet: "wiber-quiet" in headers, deletes, time };
+  const message = { topic, offset, id, sender, data, quiet: "wiber-quiet" in headers, deletes, time };
+  const event = (["edited", "reacted"] as const).find((name) => id.startsWith(`${name}:`));
+  const target = Number(headers[`wiber-${event}`]);
+  return event && target ? { ...message, event, target } : message;
 }
 
-/** Decodes a message as the users' port does. A person's record has no content type, so its content decides. */
-function senderAndData(record: StoredRecord): [string | null, unknown] {
-  const sender = record.headers.sender ?? null;
-  if (!Buffer.from(record.text).equals(record.body)) return [sender, record.body];
-  const isPlain = /^text\/plain/i.test(typeOf(record.headers) ?? "");
-  if (isPlain && !/^\s*[[{]/.test(record.text)) return splitSender(record, sender);
-  try {
-    return [sender, JSON.parse(record.text)];
-  } catch {
-    return splitSender(record, sender);
-  }
+/** @internal */
+export interface MessagePageFields {
+  messages: (DataFields &
+    Pick<ShownMessage, "offset" | "id" | "user"> & { time: number; edited?: number; reactions?: Reaction[] })[];
+  more_before: boolean;
+  more_after: boolean;
+  epoch: string;
+  offset: number;
 }
 
-/** Removes the prefix `<sender>: `. Without the header, it counts only if it names one of the two people. */
-function splitSender({ topic, text }: StoredRecord, sender: string | null): [string | null, string] {
-  const people = topic.startsWith("dm:") ? topic.split(":").slice(1) : [];
-  const names = sender === null ? [...people, ...people.map(percentDecoded)] : [sender];
-  const found = names.find((name) => name && text.startsWith(`${name}: `));
-  return found ? [found, text.slice(`${found}: `.length)] : [sender, text];
+/** @internal */
+export function messagePageOf(page: MessagePageFields): MessagePage {
+  const messages = page.messages.map((message) => ({
+    offset: message.offset,
+    id: message.id,
+    user: message.user,
+    time: new Date(message.time),
+    data: dataOf(message),
+    edited: dateOf(message.edited),
+    reactions: message.reactions ?? [],
+  }));
+  return { messages, moreBefore: page.more_before, moreAfter: page.more_after, epoch: page.epoch, offset: page.offset };
 }
 
-/** Unlike `decodeURIComponent`, accepts a name such as `100%`, which another program can put into a topic. */
-function percentDecoded(name: string): string {
-  return name.replace(/(%[\da-f]{2})+/gi, (bytes) => Buffer.from(bytes.replaceAll("%", ""), "hex").toString());
+function dateOf(ms: number | undefined): Date | null {
+  return ms === undefined ? null : new Date(ms);
+}
+
+function lastMessageOf(last: LastMessageFields): LastMessage {
+  const released = { offset: last.offset, sender: last.sender, text: last.text, time: new Date(last.at_ms) };
+  // They are not enumerable, because programs compare and store the whole object.
+  return Object.defineProperties(released, { data: { value: dataOf(last) }, edited: { value: dateOf(last.edited) } });
 }

@@ -3,12 +3,16 @@
 import type { Answer } from "../connection/connection.js";
 import { inspect } from "../forms/builtins.js";
 import {
+  type Amended,
   type ChatMessage,
   type Conversation,
   type ConversationFields,
   conversationOf,
   type Erased,
+  type MessagePage,
+  type MessagePageFields,
   messageOf,
+  messagePageOf,
   type Page,
   type Participant,
   type ParticipantFields,
@@ -37,8 +41,28 @@ export interface SendOptions {
    * `id` and `seen` is recognised however late it comes, or else throws `UnknownSeen`. The default is none.
    */
   seen?: number;
-  /** A quiet message is never unread, and never the last line of a list. Use it for reactions and edits. */
+  /** A quiet message is never unread, and never the last line of a list. */
   quiet?: boolean;
+}
+
+export interface ChangeOptions extends Pick<SendOptions, "id" | "seen"> {
+  /** The `epoch` of the page from which the offset comes. The default accepts any history. */
+  epoch?: string;
+}
+
+export interface MessagesOptions {
+  /** Shows what this person may see, and marks their reactions as `mine`. The default shows all messages. */
+  user?: string;
+  /** The maximum number of messages, up to 300. The default is 50. */
+  limit?: number;
+  /** Returns the messages below this offset. The default is the newest messages. */
+  before?: number | undefined;
+  /** Returns the messages above this offset. The default is none. */
+  after?: number | undefined;
+  /** Returns the message at this offset, in the middle of its neighbours. The default is none. */
+  around?: number | undefined;
+  /** The `epoch` of the page from which the offset comes. The default accepts any history. */
+  epoch?: string;
 }
 
 export interface ParticipantOptions {
@@ -89,6 +113,52 @@ export class Chat {
     return { id, offset: Number(answer.word(3)), duplicate: answer.word(1) === "duplicate" && givenId !== undefined };
   }
 
+  /**
+   * Replaces the data of a message. With `user`, it must be that person's message. Throws `Refused` with the code
+   * `no_such_message` if the message is gone.
+   */
+  async edit(
+    topic: string,
+    offset: number,
+    data: unknown,
+    options: ChangeOptions & { user?: string } = {},
+  ): Promise<Amended> {
+    const { user, ...change } = anObject(options);
+    const keys = { channel: oneTopic(topic), offset: whole(offset), user: anyone(user) };
+    return this.#amend("edit", keys, change, `"data":${jsonOf(topic, data)}`);
+  }
+
+  /** Adds a person's reaction to a message, such as an emoji. `on: false` takes it back. */
+  async react(
+    topic: string,
+    offset: number,
+    person: string,
+    key: string,
+    options: ChangeOptions & { on?: boolean } = {},
+  ): Promise<Amended> {
+    const { on = true, ...change } = anObject(options);
+    const keys = { channel: oneTopic(topic), offset: whole(offset), user: anyone(person), key };
+    return this.#amend("react", keys, change, `"on":${flag(on, "on")}`);
+  }
+
+  /**
+   * Returns a page of messages as people see them: with their newest data and their reactions, and without quiet
+   * records. Give at most one of `before`, `after` and `around`.
+   */
+  async messages<Data = unknown>(topic: string, options: MessagesOptions = {}): Promise<MessagePage<Data>> {
+    const { user, limit, before, after, around, epoch, ...others } = anObject(options);
+    refuseOthers(others, "a page of messages");
+    const window = {
+      limit: optional(limit),
+      before: optional(before),
+      after: optional(after),
+      around: optional(around),
+    };
+    const keys = { channel: oneTopic(topic), user: anyone(user), epoch, ...window };
+    const answer = await this.#read(`CALL messages ${JSON.stringify(keys)}\n`);
+    return messagePageOf(answer.document<MessagePageFields>()) as MessagePage<Data>;
+  }
+
   /** Returns up to 200 of a person's conversations and rooms. The one with the newest message comes first. */
   async conversations(person: string, options: PageOptions = {}): Promise<Page<Conversation>> {
     return this.#listWithRooms(person, paging(options, cursor));
@@ -109,8 +179,8 @@ export class Chat {
   }
 
   /**
-   * Returns the newest `limit` messages below the offset `before`, oldest first, with quiet ones and the notices of
-   * deletions. It applies no participant's rights. To page backwards, pass the `offset` of a page's first message as
+   * Returns the newest `limit` messages below the offset `before`, oldest first, with quiet ones, edits, reactions and the
+   * notices of deletions. It applies no participant's rights. To page backwards, pass the `offset` of a page's first message as
    * `before`, until a page is empty.
    */
   async history<Data = unknown>(
@@ -213,6 +283,19 @@ export class Chat {
     return { conversations: await this.#deleteConversations(person), ...counts };
   }
 
+  /** `last` is the last key of the call with its value, as JSON. */
+  async #amend(name: string, keys: object, options: ChangeOptions, last: string): Promise<Amended> {
+    const { id: givenId, seen, epoch, ...others } = options;
+    refuseOthers(others, `a call of ${name}`);
+    const id = givenId === undefined ? newId() : word(givenId, "an id");
+    const first = JSON.stringify({ ...keys, id, seen: optional(seen), epoch }).slice(0, -1);
+    const answer = await this.#change(`CALL ${name} ${first},${last}}\n`).catch((error) => {
+      throw error instanceof OutcomeUnknown ? Object.assign(error, { ids: [id] }) : error;
+    });
+    const { offset, duplicate } = answer.document<Amended>();
+    return { offset, duplicate: duplicate && givenId !== undefined };
+  }
+
   async #eraseRows(command: string): Promise<Omit<Erased, "conversations">> {
     const counts = { rooms: 0, blocks: 0, messages: 0 };
     try {
@@ -288,6 +371,12 @@ interface Paged {
 function named(person: string): string {
   checkPerson(person);
   return required(person, "a person's name");
+}
+
+/** Checks an optional name for a key in JSON, which needs no escapes. */
+function anyone(person: string | undefined): string | undefined {
+  if (person !== undefined) checkPerson(person);
+  return person;
 }
 
 /** Destructuring would take `true` or `50` for an object without options. */

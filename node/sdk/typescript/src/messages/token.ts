@@ -6,9 +6,9 @@ import { signingKey } from "../forms/key-file.js";
 import { checkedNames } from "../forms/line.js";
 
 /** The calls of the users' port that a token must name. */
-export type UserCall = "participants" | "leave" | "block" | "unblock" | "delete";
+export type UserCall = "participants" | "leave" | "block" | "unblock" | "delete" | "edit" | "react";
 
-const CALLS: UserCall[] = ["participants", "leave", "block", "unblock", "delete"];
+const CALLS: UserCall[] = ["participants", "leave", "block", "unblock", "delete", "edit", "react"];
 
 export interface UserTokenOptions {
   /** How long the token is valid. The default is one hour. */

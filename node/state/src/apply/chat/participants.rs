@@ -8,7 +8,7 @@ use std::{
 use wiber_protocol::{
     chat::{
         conversation::{HEADER_SENDER, people_of, side_of},
-        op::{ChatOp, ChatOutcome, HEADER_QUIET},
+        op::{ChatOp, ChatOutcome, HEADER_QUIET, Seen},
         people::{News, NewsKind},
         rooms::{Right, RoomChange},
     },
@@ -26,10 +26,7 @@ use crate::{
 
 /// Returns whether a node has searched the log for an earlier copy of `record`. Its id then cannot be too old.
 pub(in crate::apply) fn is_searched(record: &Record) -> bool {
-    matches!(
-        record.extras().chat_op.as_deref(),
-        Some(ChatOp::Send { seen: Some(_), .. })
-    )
+    record.extras().seen().is_some()
 }
 
 impl State {
@@ -48,47 +45,67 @@ impl State {
             .collect()
     }
 
-    /// Returns whether a message without a key or a time to live may have been deleted from these offsets.
-    pub fn may_have_deleted_messages(&self, name: &str, offsets: Range<u64>) -> bool {
-        self.topics.get(name).is_some_and(|topic| {
-            // Other topics delete such messages only from their start.
-            let deletes_anywhere = topic.deletes_done() || self.streams.get(name).is_some();
-            offsets.start < topic.log_start_offset
-                || deletes_anywhere && topic.count(offsets.clone()) < offsets.end - offsets.start
-        })
+    /// Returns whether a message of `person` may have been deleted from these offsets without a notice.
+    pub fn may_have_lost_messages(&self, name: &str, person: &str, offsets: Range<u64>) -> bool {
+        let Some(topic) = self.topics.get(name) else {
+            return false;
+        };
+        // A conversation's rows know nothing of an earlier one of the same name.
+        let knows_all = topic.generation() == 0 || self.rooms.is_room(name);
+        let row = self
+            .participant(name, person)
+            .filter(|(row, _)| knows_all && row.read > 0);
+        let trimmed = offsets.start..offsets.end.min(topic.log_start_offset);
+        // Other topics delete a message without a key or a time to live only from their start.
+        let deletes_anywhere = topic.deletes_done() || self.streams.get(name).is_some();
+        !trimmed.is_empty() && row.is_none_or(|(row, _)| row.may_have_sent(&trimmed))
+            || deletes_anywhere && topic.count(offsets.clone()) < offsets.end - offsets.start
     }
 
-    /// Returns the offsets at which a person may have sent messages.
+    /// Returns the offsets at which a person may have sent records. An empty name stands for the backend.
     pub fn offsets_sent_by(&self, name: &str, person: &str) -> Range<u64> {
+        let in_room = self
+            .rooms
+            .offsets_sent_by(name, person)
+            .filter(|_| !person.is_empty());
         let elsewhere = || Some(self.topics.get(name)?.offsets_sent_by(side_of(name, person)));
-        (self.rooms.offsets_sent_by(name, person).or_else(elsewhere)).unwrap_or(0..0)
+        in_room.or_else(elsewhere).unwrap_or(0..0)
     }
 
-    /// Refuses the message of a person who may not write, and a message with `seen` that could be a repeat although the
+    /// Refuses the record of a person who may not write, and a record with `seen` that could be a repeat although the
     /// dedup window lacks its id. Also refuses a second job for a message.
     pub(in crate::apply) fn send_refusal(
         &self,
         record: &Record,
         topic: Option<&Topic>,
     ) -> Option<PublishOutcome> {
-        let (is_user, seen) = match record.extras().chat_op.as_deref()? {
+        let extras = record.extras();
+        let refusal = match (extras.chat_op.as_deref(), &extras.amendment) {
+            (None, None) => return None,
             _ if Command::classify(record) != Command::Publish => return None,
-            ChatOp::Send { is_user, seen } => (*is_user, seen),
-            ChatOp::Announce(advance) if !self.app_queues.is_at(&record.topic, advance, &self.topics) => {
-                return Some(PublishOutcome::Chat(ChatOutcome::Outdated));
+            (_, Some(check)) => self.amendment_refusal(record, check),
+            (Some(ChatOp::Send { is_user, .. }), _) => {
+                let access = self.rooms.access(&record.topic, record.header(HEADER_SENDER)?);
+                let may_write =
+                    access.permits(Right::Publish, true) || mutant::is_broken(Mutant::RightCheckedOnlyByNode);
+                (!may_write || *is_user && self.is_queue(&record.topic)).then_some(ChatOutcome::Denied)
             }
-            _ => return None,
+            (Some(ChatOp::Announce(advance)), _) => {
+                (!self.app_queues.is_at(&record.topic, advance, &self.topics))
+                    .then_some(ChatOutcome::Outdated)
+            }
+            _ => None,
         };
-        let person = record.header(HEADER_SENDER)?;
-        let may_write = self
-            .rooms
-            .access(&record.topic, person)
-            .permits(Right::Publish, true)
-            || mutant::is_broken(Mutant::RightCheckedOnlyByNode);
-        if !may_write || is_user && self.is_queue(&record.topic) {
-            return Some(PublishOutcome::Chat(ChatOutcome::Denied));
-        }
-        let seen = seen.filter(|_| !mutant::is_broken(Mutant::OutdatedSearchTrusted))?;
+        let is_outdated = || {
+            extras
+                .seen()
+                .is_some_and(|seen| self.is_search_outdated(record, seen, topic))
+        };
+        (refusal.or_else(|| is_outdated().then_some(ChatOutcome::Outdated))).map(PublishOutcome::Chat)
+    }
+
+    fn is_search_outdated(&self, record: &Record, seen: Seen, topic: Option<&Topic>) -> bool {
+        let person = record.header(HEADER_SENDER).unwrap_or_default();
         let is_replaced = seen.created.is_some() && seen.created != topic.map(|topic| topic.created_index);
         let has_unsearched = self.offsets_sent_by(&record.topic, person).end > seen.searched + 1;
         // After a topic is deleted, the dedup window no longer finds its earlier ids.
@@ -96,7 +113,7 @@ impl State {
             topic.is_some_and(|topic| topic.generation() > 0 && topic.log_start_offset > seen.searched + 1);
         let is_covered =
             !may_be_deleted && self.ids.window.is_complete_since(seen.searched_ms, self.clock_ms);
-        (is_replaced || has_unsearched && !is_covered).then_some(PublishOutcome::Chat(ChatOutcome::Outdated))
+        (is_replaced || has_unsearched && !is_covered) && !mutant::is_broken(Mutant::OutdatedSearchTrusted)
     }
 
     /// Moves the sender's marker, if `record`, which was just stored at `offset`, asks for that.

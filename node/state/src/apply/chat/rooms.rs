@@ -246,6 +246,19 @@ impl State {
         Ok(true)
     }
 
+    /// Returns [`crate::Applied::shrunk_chats`].
+    pub(crate) fn take_shrunk_chats(&mut self) -> Vec<(Arc<str>, u64)> {
+        let mut names = std::mem::take(&mut self.topics.shrunk);
+        names.retain(|name| self.is_chat(name) && self.topics.existing(name).is_some());
+        names.sort_unstable();
+        names.dedup();
+        let with_end = |name: Arc<str>| {
+            let end = self.topics.high_watermark(&name);
+            (name, end)
+        };
+        names.into_iter().map(with_end).collect()
+    }
+
     /// Does what must precede the storing of a message.
     pub(in crate::apply) fn before_chat_message(&mut self, record: &Record) {
         let name = &record.topic;

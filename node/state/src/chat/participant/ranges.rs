@@ -1,12 +1,27 @@
 //! A set of offsets that takes limited memory, for the messages that do not count as unread.
 
-use std::ops::Range;
+use std::{iter::Sum, ops::Range};
 
-use wiber_protocol::{codec::Compact, wire};
+use wiber_protocol::{chat::rooms::MAX_RUNS, codec::Compact, wire};
 
-/// Beyond this many ranges, the two oldest become one, which only knows how many of its offsets are not in the set. A
-/// count that covers only a part of that range can be too low.
-const MAX_RANGES: usize = 256;
+/// Beyond this many ranges, the two oldest become one, which only knows how many of its offsets are not in the set.
+const MAX_RANGES: usize = MAX_RUNS;
+
+/// What is known of a count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CountBounds {
+    pub least: u64,
+    pub most: u64,
+}
+
+impl Sum for CountBounds {
+    fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
+        parts.fold(Self::default(), |sum, part| Self {
+            least: sum.least + part.least,
+            most: sum.most + part.most,
+        })
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stretch {
@@ -79,12 +94,28 @@ impl Ranges {
             .map_or(0, |oldest| oldest.end)
     }
 
-    /// Counts the set's stored records from `first` on. `stored` counts the stored records of any range.
-    pub(crate) fn count_from(&self, first: u64, stored: impl Fn(Range<u64>) -> u64) -> u64 {
-        let later = self.list.iter().rev().take_while(|range| range.end > first);
-        later
-            .map(|range| stored(range.first.max(first)..range.end).saturating_sub(range.others))
-            .sum()
+    /// Counts the set's stored records among `offsets`. `stored` counts the stored records of any range.
+    pub(crate) fn count(&self, offsets: &Range<u64>, stored: impl Fn(Range<u64>) -> u64) -> CountBounds {
+        let later = self
+            .list
+            .iter()
+            .rev()
+            .take_while(|range| range.end > offsets.start);
+        let bounds = later.map(|range| {
+            let stored = stored(range.first.max(offsets.start)..range.end.min(offsets.end));
+            CountBounds {
+                least: stored.saturating_sub(range.others),
+                most: stored.min(range.end - range.first - range.others),
+            }
+        });
+        bounds.sum()
+    }
+
+    /// Returns whether the set can have any of `offsets`.
+    pub(crate) fn may_overlap(&self, offsets: &Range<u64>) -> bool {
+        self.list
+            .iter()
+            .any(|range| range.first.max(offsets.start) < range.end.min(offsets.end))
     }
 
     pub(crate) fn is_consistent(&self, high_watermark: u64) -> bool {
@@ -98,19 +129,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beyond_the_limit_a_count_is_exact_outside_the_oldest_range_and_never_too_high() {
+    fn beyond_the_limit_a_count_is_exact_outside_the_oldest_range_and_bounded_within_it() {
         let mut ranges = Ranges::default();
         (1..=1_000).for_each(|n| ranges.push(2 * n));
         assert!(ranges.is_consistent(2_000));
         for first in 1..=2_001 {
-            let (count, exact) = (
-                ranges.count_from(first, |of| of.end - of.start),
-                1_001 - first.div_ceil(2),
-            );
-            assert!(
-                count == exact || (3..1_491).contains(&first) && count < exact,
-                "{first}"
-            );
+            let CountBounds { least, most } = ranges.count(&(first..u64::MAX), |of| of.end - of.start);
+            assert!((least..=most).contains(&(1_001 - first.div_ceil(2))), "{first}");
+            assert!(least == most || (3..1_491).contains(&first), "{first}");
         }
     }
 }

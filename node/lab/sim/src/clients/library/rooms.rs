@@ -3,6 +3,7 @@
 //! Everybody's tokens grant all rights, so only the rooms' lists and the blocks keep people out. No action waits for an
 //! earlier one, and half of them use a client that reaches only one node, however far that node is behind.
 
+mod amending;
 mod backend;
 mod devices;
 mod gateway;
@@ -20,7 +21,7 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
-use wiber_client::{Client, calls::CallError};
+use wiber_client::{Amendment, Client, calls::CallError};
 use wiber_feeds::announce_messages;
 use wiber_protocol::chat::{
     calls::{Call, NewMessage, Reply},
@@ -53,6 +54,8 @@ struct Application {
     loaded: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
     /// The messages with `seen`, which may be repeated at any time.
     outbox: Mutex<Vec<NewMessage>>,
+    /// The same for edits and reactions.
+    amendments: Mutex<Vec<Amendment>>,
     running_actions: AtomicU64,
     /// When the last action had begun.
     stopped_at: Mutex<Option<Instant>>,
@@ -87,6 +90,7 @@ impl Clients {
             gateways: [0, 1].map(|number| RoomGateway::start(&clients, number)),
             loaded: Mutex::default(),
             outbox: Mutex::default(),
+            amendments: Mutex::default(),
             running_actions: AtomicU64::new(0),
             stopped_at: Mutex::default(),
         });
@@ -98,7 +102,11 @@ impl Clients {
             tokio::spawn(async move { announce_messages(&client, APP_QUEUE, drop).await });
         }
         app.spawn("the queue".to_owned(), |app| async move {
-            while !app.has_settled(|| app.program.oracle().with_rooms(|all| all.check_all_announced()))? {
+            while !app.has_settled(|| {
+                app.program
+                    .oracle()
+                    .with_rooms(|all| all.check_all_announced().and(all.check_no_orphans()))
+            })? {
                 sleep(CHECK_INTERVAL).await;
             }
             Ok(())
@@ -152,6 +160,8 @@ impl Application {
         // At first, the backend fills the rooms.
         let verdict = if dice.permille(if number < 40 { 700 } else { 200 }) {
             Box::pin(action.manage()).await
+        } else if dice.permille(300) {
+            Box::pin(action.amend_something()).await
         } else {
             Box::pin(action.use_chat()).await
         };

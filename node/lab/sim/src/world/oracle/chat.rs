@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use wiber_protocol::{
     chat::{
         calls::NewMessage,
-        conversation::{MARKERS_TOPIC, marked_side, side_of},
+        conversation::{MARKERS_TOPIC, marked_side, people_of, side_of},
         op::{ChatOp, ChatOutcome, HEADER_QUIET, PARTICIPANTS_FORMAT},
     },
     record::Record,
     rpc::PublishOutcome,
     topic_op::TopicAction,
 };
-use wiber_state::State;
+use wiber_state::{State, Unread};
 
 use super::{Inner, Oracle};
 use crate::{count::Count, topic_names::CONVERSATIONS, world::World};
@@ -204,9 +204,17 @@ impl Talk {
                 read == model.rows[side] && unseen.all(|(_, of)| of.side == side),
                 || format!("marker {side} at {read} has passed an unseen message"),
             )?;
-            let (found, expected) = (topic.unread(side, read), self.unread(&model, side, read));
-            require(found == expected, || {
-                format!("side {side} has {found} unread messages instead of {expected}")
+            let person = &people_of(name).expect("the topic is a conversation")[side];
+            let (found, expected) = (
+                state.unread(name, person, read, model.end),
+                self.unread(&model, side, read),
+            );
+            let is_right = match found {
+                Unread::Known(count) => count == expected,
+                Unread::Unknown { at_most } => expected <= at_most,
+            };
+            require(is_right, || {
+                format!("side {side} has {found:?} unread messages instead of {expected}")
             })?;
         }
         Ok(())

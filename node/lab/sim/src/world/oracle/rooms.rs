@@ -4,6 +4,7 @@
 //! The reference state only tells it which records were stored, where purges have left a topic's start, and how far a
 //! deletion or an erasure in several steps has got.
 
+mod amendments;
 mod answers;
 mod changes;
 mod deliveries;
@@ -14,10 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use wiber_protocol::chat::{
     calls::NewMessage,
     conversation::people_of,
+    requests::{Action, Amendment},
     rooms::{Grant, History, Right, RoomEvent},
 };
 use wiber_state::State;
 
+pub(crate) use self::amendments::Thread;
 use super::{
     Oracle,
     chat::{Verdict, require},
@@ -42,6 +45,10 @@ pub(crate) struct Channel {
     name: &'static str,
     /// What the clients have sent, and how many of its calls were not refused, by id.
     sent: BTreeMap<String, (NewMessage, u64)>,
+    /// The edits and reactions that the clients have asked for, by id.
+    amendments: BTreeMap<String, Amendment>,
+    /// An edit or a reaction that the state still has, although its message is gone.
+    orphan: Option<u64>,
     /// All records from offset 1 on, also the deleted ones.
     messages: Vec<Message>,
     /// The ids of the applied changes to the topic.
@@ -66,9 +73,17 @@ struct Message {
     /// Whether the message moved its sender's marker. A plain publish does not.
     is_own: bool,
     is_in_room: bool,
-    /// The offset of the notice that has deleted the message.
+    /// The target and the action of an edit or a reaction.
+    amends: Option<(u64, Action)>,
+    /// The offset of the notice that has deleted the message, or its target.
     notice: Option<u64>,
     job: Job,
+}
+
+impl Message {
+    fn target(&self) -> Option<u64> {
+        self.amends.as_ref().map(|(target, _)| *target)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,7 +138,8 @@ impl Version {
     }
 
     fn stores(&self, offset: u64, message: &Message) -> bool {
-        offset > self.trimmed && message.notice.is_none_or(|notice| notice > self.end)
+        message.target().unwrap_or(offset) > self.trimmed
+            && message.notice.is_none_or(|notice| notice > self.end)
     }
 }
 
@@ -228,7 +244,10 @@ impl Channel {
                 topic.next_stored(offset) == Some(offset),
                 model.stores(offset, message),
             ) {
-                (true, false) => Err(format!("the deleted message at {offset} is still stored")),
+                // The leader deletes orphans in later entries.
+                (true, false) if message.amends.is_none() => {
+                    Err(format!("the deleted message at {offset} is still stored"))
+                }
                 (false, true) => Err(format!("the message at {offset} is lost")),
                 _ => Ok(()),
             }

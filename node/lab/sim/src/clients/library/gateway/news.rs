@@ -17,7 +17,13 @@ impl Watched {
         let (tell, events) = mpsc::unbounded_channel();
         let (client, witness) = (&self.gateway.client, &self.gateway.feeds.witness);
         // The receiver lives as long as the future that sends.
-        let following = follow_news(client, witness, || true, |event| drop(tell.send(event)));
+        let following = follow_news(
+            client,
+            witness,
+            || true,
+            |_| Vec::new(),
+            |event| drop(tell.send(event)),
+        );
         tokio::select! {
             biased;
             () = following => {}

@@ -107,6 +107,10 @@ impl Action<'_> {
         let offset = self
             .model(|of| of.end())
             .saturating_sub(dice.between(0, dice.pick(&[3, 10, 50])));
+        self.delete_at(offset, is_own).await
+    }
+
+    pub(super) async fn delete_at(&self, offset: u64, is_own: bool) -> Verdict {
         let call = Call::Delete {
             topic: self.topic.to_owned(),
             offset,

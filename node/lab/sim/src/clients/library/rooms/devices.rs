@@ -11,11 +11,12 @@ use tokio::{
     sync::mpsc,
     time::{sleep, timeout},
 };
-use wiber_client::{Subscribe, SubscribeStart, SubscriptionEvent, tails::TopicEnd};
+use wiber_client::{Subscribe, SubscribeStart, SubscriptionEvent, Window, tails::TopicEnd};
 use wiber_feeds::{Event, Reader, Record, SubscriptionAccess, Verdict as Judged};
 use wiber_protocol::{
     chat::{
         calls::{Call, Opened, Position, Reply, Start},
+        message::{self, Envelope},
         op::HEADER_DELETED,
         people::NewsKind,
         rooms::Right,
@@ -29,6 +30,7 @@ use crate::{
     count::Count,
     say,
     topic_names::{CHANNELS, PEOPLE},
+    world::oracle::rooms::Thread,
 };
 
 /// Whether the device has agreed with the log after the last action.
@@ -41,6 +43,7 @@ struct Saved {
     /// The device has all records after this offset.
     complete_after: u64,
     offsets: BTreeSet<u64>,
+    thread: Thread,
 }
 
 impl Application {
@@ -141,6 +144,7 @@ impl Action<'_> {
                 .map(|of| of.offset)
                 .collect();
             saved.complete_after = saved.offsets.first().map_or(offset, |first| first - 1);
+            saved.thread = Thread::new(self.load_messages(Window::Newest).await?.as_ref(), offset);
         } else if offset < opened.high_watermark {
             self.app.program.world().count(Count::RoomsRecovered);
         }
@@ -180,8 +184,12 @@ impl Action<'_> {
             if access.current().is_err() || self.app.is_device_leaving() {
                 return Ok(false);
             }
-            let check =
-                || self.model(|of| of.check_device(self.person, saved.complete_after, &saved.offsets));
+            let check = || {
+                self.model(|of| {
+                    of.check_device(self.person, saved.complete_after, &saved.offsets)?;
+                    of.check_thread(self.person, &saved.thread)
+                })
+            };
             if self.app.has_settled(check)? {
                 self.app.program.world().count(Count::RoomsDeviceSettled);
                 return Ok(true);
@@ -198,6 +206,12 @@ impl Action<'_> {
         saved: &mut Saved,
     ) -> Result<bool, String> {
         let (world, offset) = (self.app.program.world(), record.offset);
+        let envelope = Envelope::new(
+            self.topic,
+            &record.id,
+            record.text.as_bytes(),
+            record.headers.iter(),
+        );
         loop {
             match access.judge(record, || *gateway.news_index.borrow()) {
                 Judged::Wait(needed) => {
@@ -210,7 +224,8 @@ impl Action<'_> {
                     return Ok(false);
                 }
                 Judged::Skip => {
-                    saved.complete_after = offset;
+                    let hidden = envelope.event.and_then(message::Event::amended).unwrap_or(offset);
+                    saved.complete_after = saved.complete_after.max(hidden);
                     return self
                         .model(|of| of.check_hidden(opened_index, self.person, offset))
                         .map(|()| true);
@@ -224,6 +239,7 @@ impl Action<'_> {
         self.app.await_oracle().await;
         self.model(|of| of.check_delivered(opened_index, self.person, offset))?;
         saved.offsets.insert(offset);
+        saved.thread.apply(self.person, offset, &envelope)?;
         if let Some(target) = record
             .headers
             .get(HEADER_DELETED)

@@ -11,8 +11,7 @@ use tokio::{
     sync::{mpsc, watch},
     time::sleep,
 };
-use wiber_feeds::{AccessChange, NewsEvent, RoomNews, RoomRows, SubscriptionAccess, follow_news};
-use wiber_protocol::chat::calls::Changes;
+use wiber_feeds::{AccessChange, NewsEvent, NewsPage, RoomNews, RoomRows, SubscriptionAccess, follow_news};
 
 use super::Application;
 use crate::{
@@ -64,7 +63,7 @@ impl RoomGateway {
         access
     }
 
-    fn dispatch(&self, page: &Changes) {
+    fn dispatch(&self, page: &NewsPage) {
         for (&(topic, person), access) in &*self.subscriptions.lock() {
             let Some(access) = access.upgrade() else { continue };
             if page.lost && page.has_rooms {
@@ -111,7 +110,15 @@ impl Application {
                         gateway.dispatch(&page);
                     }
                 };
-                follow_news(&gateway.base.client, &gateway.base.feeds.witness, || true, tell).await;
+                let uncounted = |page: &NewsPage| gateway.rows.lock().uncounted(page);
+                follow_news(
+                    &gateway.base.client,
+                    &gateway.base.feeds.witness,
+                    || true,
+                    uncounted,
+                    tell,
+                )
+                .await;
             });
         }
     }

@@ -1,7 +1,7 @@
 //! The calls of users: they send, repeat old messages, read, list and load history.
 
 use tokio::time::Instant;
-use wiber_client::{PublishError, calls::CallError};
+use wiber_client::{PublishError, Window, calls::CallError};
 use wiber_protocol::chat::{
     calls::{
         Allowance, Call, Caller, Declined, HistoryPage, ListPage, Listable, NewMessage, Position, Reply,
@@ -19,6 +19,12 @@ use crate::{
     world::oracle::chat::Verdict,
 };
 
+pub(super) const ALLOWANCE: Allowance = Allowance {
+    is_granted: true,
+    may_create: true,
+    may_search: true,
+};
+
 impl Action<'_> {
     pub(super) async fn use_chat(&self) -> Verdict {
         let (dice, is_conversation) = (&self.app.program.dice, people_of(self.topic).is_some());
@@ -27,7 +33,17 @@ impl Action<'_> {
             40..49 => self.repeat().await,
             49..54 => self.repeat_deleted().await,
             54..62 => self.mark_read().await,
-            62..75 => {
+            62..68 => {
+                let offset = self.position().offset;
+                let windows = [
+                    Window::Newest,
+                    Window::Before(offset),
+                    Window::After(offset),
+                    Window::Around(offset),
+                ];
+                self.load_messages(dice.pick(&windows)).await.map(drop)
+            }
+            68..75 => {
                 let offset = self.position().offset;
                 let starts = [
                     Start::Newest,
@@ -64,7 +80,7 @@ impl Action<'_> {
     }
 
     /// Returns how far one of the person's devices has read.
-    fn position(&self) -> Position {
+    pub(super) fn position(&self) -> Position {
         let loaded = self.app.loaded.lock().get(&(self.topic, self.person)).copied();
         Position {
             offset: loaded
@@ -76,11 +92,6 @@ impl Action<'_> {
 
     pub(super) fn new_message(&self) -> NewMessage {
         let (dice, id) = (&self.app.program.dice, format!("m{}", self.number));
-        let allowance = Allowance {
-            is_granted: true,
-            may_create: true,
-            may_search: true,
-        };
         let message = NewMessage {
             topic: self.topic.to_owned(),
             person: self.person.to_owned(),
@@ -88,7 +99,7 @@ impl Action<'_> {
             id,
             seen: dice.permille(800).then(|| self.position()),
             is_quiet: dice.permille(200),
-            user: dice.permille(800).then_some(allowance),
+            user: dice.permille(800).then_some(ALLOWANCE),
         };
         (self.app.outbox.lock()).extend(message.seen.is_some().then(|| message.clone()));
         message

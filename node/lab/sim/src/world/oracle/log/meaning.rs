@@ -118,6 +118,7 @@ impl Inner {
                 | Upkeep::CancelErase
                 | Upkeep::FreeDone
                 | Upkeep::ForgetDeleted
+                | Upkeep::DeleteOrphans(_)
                 | Upkeep::MaxEndedJobs(_)
                 | Upkeep::Gap(_) => {}
                 Upkeep::Compact(_) => world.count(Count::TopicsCompacted),

@@ -15,12 +15,21 @@ impl Channel {
         self.now.end
     }
 
+    /// Returns the offset of a record that is no event, or 0.
+    pub(crate) fn nth_newest_message(&self, skipped: usize) -> u64 {
+        let all = self.between(0, self.now.end).rev();
+        let mut messages = all.filter(|(_, of)| of.amends.is_none() && of.sender.is_some());
+        messages.nth(skipped).map_or(0, |(offset, _)| offset)
+    }
+
     /// Returns what a person has sent since the last purge, and somebody has deleted.
     pub(crate) fn deleted_messages(&self, person: &str) -> Vec<NewMessage> {
         let all = self.between(self.now.trimmed, self.now.end);
-        all.filter(|(_, of)| of.notice.is_some() && of.sender.as_deref() == Some(person))
-            .map(|(_, of)| self.sent[&of.id].0.clone())
-            .collect()
+        all.filter(|(_, of)| {
+            of.notice.is_some() && of.amends.is_none() && of.sender.as_deref() == Some(person)
+        })
+        .map(|(_, of)| self.sent[&of.id].0.clone())
+        .collect()
     }
 
     pub(crate) fn begin_send(&mut self, message: &NewMessage) {
@@ -118,7 +127,7 @@ impl Channel {
     pub(crate) fn check_no_message(&self, floor: u64, offset: u64) -> Verdict {
         let is_message = self
             .message(offset)
-            .is_ok_and(|of| of.sender.is_some() && self.now.stores(offset, of));
+            .is_ok_and(|of| of.sender.is_some() && of.amends.is_none() && self.now.stores(offset, of));
         require(
             !is_message || self.at(floor).seats.is_empty() && !self.at(floor).is_room,
             || format!("the message at {offset} is not found"),
@@ -162,10 +171,12 @@ impl Channel {
 
     /// Checks a record that somebody gets although it may have been deleted by the entry `floor`.
     pub(super) fn check_not_deleted(&self, floor: u64, offset: u64) -> Verdict {
-        let notice = self.message(offset)?.notice;
-        require(notice.is_none_or(|notice| notice > self.at(floor).end), || {
-            format!("offset {offset} is shown, but was deleted by entry {floor}")
-        })
+        let (message, at) = (self.message(offset)?, self.at(floor));
+        let is_orphan = message.target().is_some_and(|target| target <= at.trimmed);
+        require(
+            !is_orphan && message.notice.is_none_or(|notice| notice > at.end),
+            || format!("offset {offset} is shown, but was deleted by entry {floor}"),
+        )
     }
 
     pub(crate) fn check_history(
@@ -181,7 +192,7 @@ impl Channel {
             self.check_not_deleted(floor, message.offset)?;
         }
         let may_see = |at: &&Version| {
-            let shows = |offset| offset <= end && at.shows(person, Right::History, offset);
+            let shows = |offset| offset <= end && at.shows(person, Right::History, self.message_of(offset));
             at.end == end && at.permits(person, Right::History) && offsets.clone().all(shows)
         };
         let mut views = self.since(floor).filter(may_see).peekable();
@@ -198,8 +209,9 @@ impl Channel {
             Start::Before(offset) => (older, offset.saturating_sub(1).min(end)),
         };
         let is_whole = |at: &Version| {
-            (self.stored(&self.now, after, last))
-                .all(|(offset, _)| found.contains(&offset) || !at.shows(person, Right::History, offset))
+            (self.stored(&self.now, after, last)).all(|(offset, _)| {
+                found.contains(&offset) || !at.shows(person, Right::History, self.message_of(offset))
+            })
         };
         require(
             found.is_sorted_by(|one, next| one < next) && views.any(is_whole),
@@ -231,7 +243,10 @@ impl Channel {
         let shown = (row.last.as_ref()).map(|of| {
             (
                 of.offset,
-                of.text.as_ref().and_then(|text| text.split(' ').next()),
+                of.text
+                    .as_ref()
+                    .and_then(|text| text.split(' ').next())
+                    .map(str::to_owned),
             )
         });
         let other = at.seats.get(&row.with).filter(|_| !at.is_blocked(person));
@@ -239,7 +254,7 @@ impl Channel {
             && (row.blocked, row.read_by_other)
                 == (at.blockers.contains(person), other.map_or(0, |of| of.read))
             && row.allow == at.is_room.then(|| at.seats[person].grant.allow)
-            && shown == last.map(|(offset, of)| (offset, Some(&*of.id)))
+            && shown == last.map(|(offset, _)| (offset, Some(self.newest_word(loaded, at.end, offset))))
     }
 }
 

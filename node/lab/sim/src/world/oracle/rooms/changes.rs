@@ -3,6 +3,7 @@
 use wiber_protocol::{
     chat::{
         conversation::{HEADER_SENDER, people_of},
+        message::Event,
         op::{ChatChange, ChatOp, ChatOutcome, HEADER_DELETED, HEADER_ERASED, HEADER_QUIET, OffsetRuns},
         rooms::{Right, RoomChange, RoomEvent},
     },
@@ -68,13 +69,19 @@ impl Channel {
             && record.header(HEADER_QUIET).is_some()
             && record.header(HEADER_SENDER).is_none();
         require(
-            is_notice && message.sender.is_some() && message.notice.is_none(),
+            is_notice && message.sender.is_some() && (message.notice.is_none() || message.amends.is_some()),
             || format!("{record:?} deletes {message:?}"),
         )?;
-        if let Some(message) = self.message_mut(target) {
-            message.notice = Some(notice);
-        }
+        self.drop_with_amendments(target, notice);
         Ok(())
+    }
+
+    fn drop_with_amendments(&mut self, target: u64, notice: u64) {
+        for (offset, message) in (1..).zip(&mut self.messages) {
+            if offset == target || message.target() == Some(target) {
+                message.notice.get_or_insert(notice);
+            }
+        }
     }
 
     /// Somebody may have deleted some of the `earlier` messages since the node found them.
@@ -93,9 +100,7 @@ impl Channel {
             })?;
         }
         for offset in earlier.offsets().chain(self.erasure.replace(notice)) {
-            if let Some(message) = self.message_mut(offset) {
-                message.notice.get_or_insert(notice);
-            }
+            self.drop_with_amendments(offset, notice);
         }
         self.erased.extend(author);
         Ok(())
@@ -108,7 +113,12 @@ impl Channel {
         })?;
         let (op, sender) = (record.extras().chat_op.as_deref(), record.header(HEADER_SENDER));
         let is_own = matches!(op, Some(ChatOp::Send { .. }));
+        let event = Event::of(record).filter(|event| event.amended().is_some());
+        let amends = event
+            .map(|event| self.check_new_amendment(record, event))
+            .transpose()?;
         match op {
+            _ if amends.is_some() => {}
             Some(&ChatOp::Delete { target, .. }) => match &record.extras().erasure {
                 Some(erasure) => self.erase_messages(record, target, &erasure.earlier)?,
                 None => self.delete_message(record, target)?,
@@ -122,6 +132,7 @@ impl Channel {
             is_quiet: record.header(HEADER_QUIET).is_some(),
             is_own,
             is_in_room: self.now.is_room,
+            amends,
             notice: None,
             job: if is_announcing && is_chat && sender.is_some() {
                 Job::Due
@@ -257,6 +268,18 @@ impl Rooms {
                 (channel.now.seats).retain(|person, _| reference.rooms.participation(name, person).is_some());
             }
             channel.now.trimmed = reference.topics.log_start_offset(name) - 1;
+            let is_kept = |offset| {
+                reference
+                    .topics
+                    .existing(name)
+                    .is_some_and(|topic| topic.next_stored(offset) == Some(offset))
+            };
+            let orphan = (channel.between(channel.now.trimmed, channel.now.end))
+                .find(|(offset, of)| {
+                    of.amends.is_some() && !channel.now.stores(*offset, of) && is_kept(*offset)
+                })
+                .map(|(offset, _)| offset);
+            channel.orphan = orphan;
             channel.save(index);
         }
     }

@@ -24,7 +24,7 @@ impl Channel {
             .since(opened)
             .take_while(|at| at.permits(person, Right::Subscribe));
         require(
-            lasting.any(|at| offset <= at.end && at.shows(person, Right::Subscribe, offset)),
+            lasting.any(|at| offset <= at.end && at.shows(person, Right::Subscribe, self.message_of(offset))),
             || {
                 format!(
                     "offset {offset} is delivered outside the time of {person}, who subscribed at entry {opened}"
@@ -38,7 +38,7 @@ impl Channel {
     pub(crate) fn check_hidden(&self, opened: u64, person: &str, offset: u64) -> Verdict {
         require(
             self.since(opened)
-                .any(|at| !at.shows(person, Right::Subscribe, offset)),
+                .any(|at| !at.shows(person, Right::Subscribe, self.message_of(offset))),
             || format!("offset {offset} is kept from {person}"),
         )
     }
@@ -58,8 +58,12 @@ impl Channel {
         let expected: Vec<_> = self
             .stored(&self.now, after, self.now.end)
             .map(|(offset, _)| offset)
+            .filter(|offset| self.message_of(*offset) > after)
             .collect();
-        let found: Vec<_> = offsets.range(after + 1..).copied().collect();
+        // A device drops edits and reactions with their message.
+        let is_kept =
+            |offset: &u64| self.message_of(*offset) > after && offsets.contains(&self.message_of(*offset));
+        let found: Vec<_> = offsets.iter().copied().filter(is_kept).collect();
         require(found == expected, || {
             format!("a device has {found:?} instead of {expected:?}")
         })
@@ -85,7 +89,7 @@ impl Channel {
             last.is_none_or(|offset| offset <= at.end && at.shows(person, Right::History, offset))
                 && match news.kind {
                     NewsKind::Message => (seat.joined_after + 1..=at.end).contains(&news.offset),
-                    NewsKind::Deleted => true,
+                    NewsKind::Deleted | NewsKind::Changed => true,
                     _ => is_about_self || at.permits(person, Right::Presence),
                 }
         };

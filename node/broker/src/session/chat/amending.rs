@@ -1,0 +1,222 @@
+//! Stores an edit or a reaction as a quiet record.
+//!
+//! A device that has a page's counts must be able to apply each later event. So a reaction that changes nothing is not
+//! stored. The node looks that up first, and `apply` refuses the record if the person has written since.
+
+use wiber_protocol::{
+    chat::{
+        calls::{Declined, NewMessage, Position},
+        conversation::side_of,
+        data::Data,
+        message::{
+            AMENDMENTS_FORMAT, Envelope, Event, EventKind, MAX_KEYS_OF_MESSAGE, MAX_KEYS_OF_PERSON, Reacted,
+        },
+        op::{AmendmentCheck, HEADER_SENDER},
+        requests::{Action, Amendment, Stored},
+        rooms::Access,
+    },
+    jobs::Whereabouts,
+};
+use wiber_state::Committed;
+
+use super::{
+    CallError, Calls,
+    extent::Extent,
+    repeats::{Checked, Repeat},
+    sending::{MAX_ATTEMPTS, Submitted, may_be_outdated, may_write},
+    summaries::cost_of,
+};
+use crate::replica::Replica;
+
+/// What a node has found out about an amendment.
+enum Plan {
+    Store(Draft, AmendmentCheck),
+    /// Nothing needs to be stored. The answer holds only if the node is current.
+    Unchanged,
+    Repeated(Stored),
+}
+
+/// The record of an amendment.
+struct Draft {
+    message: NewMessage,
+    headers: Vec<(String, String)>,
+}
+
+impl Draft {
+    /// `sender` is empty for the backend's edit of a message without a sender.
+    fn new(asked: &Amendment, sender: &str) -> Self {
+        let (kind, body) = match &asked.action {
+            // Only a sender's prefix would tell a text such as `42` from JSON.
+            Action::Edit(text @ Data::Text(_)) if sender.is_empty() => {
+                (EventKind::Edited, text.to_json().into_owned().into())
+            }
+            Action::Edit(data) => (EventKind::Edited, data.body_from_user(sender, &asked.channel)),
+            Action::React(reacted) => (EventKind::Reacted, reacted.to_data().body_from_backend(sender)),
+        };
+        let mut headers = Event {
+            kind,
+            target: asked.offset,
+        }
+        .headers();
+        headers.extend((!sender.is_empty()).then(|| (HEADER_SENDER.to_owned(), sender.to_owned())));
+        let message = NewMessage {
+            topic: asked.channel.clone(),
+            person: sender.to_owned(),
+            id: [kind.id_prefix(), &asked.id].concat(),
+            body,
+            seen: asked.seen.map(|offset| Position {
+                offset,
+                epoch: asked.epoch.clone(),
+            }),
+            is_quiet: true,
+            user: asked.user,
+        };
+        Self { message, headers }
+    }
+
+    fn repeated(&self, checked: Checked) -> Result<Plan, CallError> {
+        match checked {
+            Checked::Repeated(first) => first.answer(&self.message, &self.headers).map(Plan::Repeated),
+            Checked::New(_) => Err(Declined::Denied.into()),
+        }
+    }
+}
+
+impl Calls {
+    pub(super) async fn amend(&self, asked: &Amendment, cost: &mut u64) -> Result<Stored, CallError> {
+        let amending = async {
+            let replica = self
+                .replica_in_format(AMENDMENTS_FORMAT, Declined::NeedsAmendments)
+                .await?;
+            for attempt in 0..MAX_ATTEMPTS {
+                let is_current = attempt > 0;
+                if is_current {
+                    self.session.strong_replica().await?;
+                }
+                let (draft, check) = match self.plan(&replica, asked, cost).await {
+                    Ok(Plan::Store(draft, check)) => (draft, check),
+                    Ok(Plan::Repeated(stored)) => return Ok(stored),
+                    Ok(Plan::Unchanged) if is_current => return Ok(Stored::default()),
+                    Ok(Plan::Unchanged) => continue,
+                    Err(CallError::Declined(cause)) if !is_current && may_be_outdated(&replica, cause) => {
+                        continue;
+                    }
+                    Err(error) => return Err(error),
+                };
+                let mut message = self.checked_message(&draft.message, &draft.headers).await?;
+                message.amendment = Some(Box::new(check));
+                // After any refusal, the next check finds its cause, or an earlier copy.
+                if let Submitted::Stored(stored) = self.submit(message).await? {
+                    return Ok(stored);
+                }
+            }
+            Err(Declined::Overloaded.into())
+        };
+        self.session.check_reader(&asked.channel)?;
+        let audited = ("edit message", &*format!("offset={}", asked.offset));
+        self.authorized(&asked.channel, asked.person.is_some(), audited, amending)
+            .await
+    }
+
+    async fn plan(&self, replica: &Replica, asked: &Amendment, cost: &mut u64) -> Result<Plan, CallError> {
+        let name = &asked.channel;
+        let own = asked.person.as_ref().map(|person| Draft::new(asked, person));
+        if let Some(draft) = &own
+            && !may_write(replica, &draft.message)?
+        {
+            return draft.repeated(self.recognise_or_deny(replica, &draft.message, cost).await?);
+        }
+        let (target, created) = load_target(replica, asked).await?;
+        *cost += cost_of(&target);
+        let author = Envelope::from(&target.record).person();
+        if matches!(asked.action, Action::Edit(_))
+            && asked
+                .person
+                .as_deref()
+                .is_some_and(|person| Some(person) != author)
+        {
+            return Err(Declined::Denied.into());
+        }
+        let draft = own.unwrap_or_else(|| Draft::new(asked, author.unwrap_or_default()));
+        let new = &draft.message;
+        let remembered = replica
+            .state
+            .read()
+            .message_status(&name.as_str().into(), &new.id);
+        if let Some(Whereabouts::Stored { offset }) = remembered {
+            let first = replica.load_offset(name, offset).await?;
+            return draft.repeated(first.map_or(Checked::deleted(offset), Checked::stored));
+        }
+        let seen = match self.search(replica, new, Repeat::Amendment, cost).await? {
+            Checked::New(seen) => seen,
+            repeated @ Checked::Repeated(_) => return draft.repeated(repeated),
+        };
+        let mut check = AmendmentCheck {
+            created,
+            is_by_sender: asked.person.is_some(),
+            seen,
+            reactions_end: None,
+        };
+        if let Action::React(reacted) = &asked.action {
+            check.reactions_end = check_reaction(replica, asked, reacted).await?;
+            if check.reactions_end.is_none() {
+                return Ok(Plan::Unchanged);
+            }
+        }
+        Ok(Plan::Store(draft, check))
+    }
+}
+
+/// Loads the message that an amendment is about. Also returns the log entry that created its topic.
+async fn load_target(replica: &Replica, asked: &Amendment) -> Result<(Committed, u64), CallError> {
+    let name = &asked.channel;
+    let extent = {
+        let state = replica.state.read();
+        let access = (asked.person.as_ref()).map_or(Access::PLAIN, |person| state.rooms.access(name, person));
+        if !state.is_chat(name) {
+            return Err(Declined::NoSuchMessage.into());
+        }
+        let is_stranger = |person: &String| !state.rooms.is_room(name) && side_of(name, person).is_none();
+        if asked.user.is_none() && asked.person.as_ref().is_some_and(is_stranger) {
+            return Err(Declined::Denied.into());
+        }
+        Extent::new(replica, &state, name, access)
+    };
+    if !asked.epoch.is_empty() && !extent.has_epoch(replica, &asked.epoch).await? {
+        return Err(Declined::LostPosition.into());
+    }
+    let created = extent.epoch.created_index();
+    if !(extent.log_start_offset..=extent.high_watermark).contains(&asked.offset) {
+        return Err(Declined::NoSuchMessage.into());
+    }
+    let target = replica.load_offset(name, asked.offset).await?;
+    let target = target.filter(|target| Event::of(&target.record).is_none());
+    Ok(target.zip(created).ok_or(Declined::NoSuchMessage)?)
+}
+
+/// Returns the offset up to which the person's reactions were looked up, or `None` if the reaction would change nothing.
+async fn check_reaction(
+    replica: &Replica,
+    asked: &Amendment,
+    reacted: &Reacted,
+) -> Result<Option<u64>, CallError> {
+    let reader = replica
+        .chat_reader(&asked.channel)
+        .await?
+        .ok_or(Declined::NoSuchMessage)?;
+    let person = asked.person.clone().unwrap_or_default();
+    let target = asked.offset;
+    let keys = replica
+        .search_chat(&reader, move |reader| reader.keys_of(target, &person))
+        .await?;
+    let known = keys.get(&reacted.key);
+    if known.is_some_and(Option::is_some) == reacted.on {
+        return Ok(None);
+    }
+    let has_room = keys.values().flatten().count() < MAX_KEYS_OF_PERSON
+        && (known.is_some() || keys.len() < MAX_KEYS_OF_MESSAGE);
+    if reacted.on && !has_room {
+        return Err(Declined::TooManyReactions.into());
+    }
+    Ok(Some(reader.rows.last))
+}

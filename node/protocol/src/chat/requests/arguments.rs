@@ -1,0 +1,112 @@
+//! Reads a request from its name and its arguments in JSON, for the users' port and for the line `CALL`.
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::{Action, Amendment, DEFAULT_MESSAGES, MessagesQuery, Request, Window};
+use crate::{
+    chat::{data::Data, message::Reacted},
+    line::LineError,
+};
+
+/// Error texts are truncated to this length, because they can quote the client's input.
+const MAX_ERROR_CHARS: usize = 200;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Edit {
+    channel: String,
+    offset: u64,
+    id: String,
+    data: Box<RawValue>,
+    encoding: Option<String>,
+    seen: Option<u64>,
+    epoch: Option<String>,
+    user: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct React {
+    channel: String,
+    offset: u64,
+    id: String,
+    key: String,
+    on: Option<bool>,
+    seen: Option<u64>,
+    epoch: Option<String>,
+    user: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Messages {
+    channel: String,
+    limit: Option<u64>,
+    before: Option<u64>,
+    after: Option<u64>,
+    around: Option<u64>,
+    epoch: Option<String>,
+    user: Option<String>,
+}
+
+type Parsed = Result<Request, Box<dyn std::error::Error>>;
+
+fn edit(json: &[u8]) -> Parsed {
+    let call: Edit = serde_json::from_slice(json)?;
+    Ok(Request::Amend(Amendment {
+        action: Action::Edit(Data::from_json(call.data.get(), call.encoding.as_deref())?),
+        channel: call.channel,
+        offset: call.offset,
+        person: call.user,
+        id: call.id,
+        seen: call.seen,
+        epoch: call.epoch.unwrap_or_default(),
+        user: None,
+    }))
+}
+
+fn react(json: &[u8]) -> Parsed {
+    let call: React = serde_json::from_slice(json)?;
+    Ok(Request::Amend(Amendment {
+        action: Action::React(Reacted {
+            key: call.key,
+            on: call.on.unwrap_or(true),
+        }),
+        channel: call.channel,
+        offset: call.offset,
+        person: call.user,
+        id: call.id,
+        seen: call.seen,
+        epoch: call.epoch.unwrap_or_default(),
+        user: None,
+    }))
+}
+
+fn messages(json: &[u8]) -> Parsed {
+    let call: Messages = serde_json::from_slice(json)?;
+    let query = MessagesQuery {
+        window: Window::from_keys(call.before, call.after, call.around).map_err(LineError::reason)?,
+        limit: call.limit.unwrap_or(DEFAULT_MESSAGES),
+        epoch: call.epoch.unwrap_or_default(),
+        ..MessagesQuery::new(&call.channel)
+    };
+    Ok(Request::Messages(match call.user {
+        Some(person) => query.seen_by(&person),
+        None => query,
+    }))
+}
+
+impl Request {
+    /// Returns `None` for an unknown `name`, and the reason for wrong arguments. The key `user` names the person for whom
+    /// the backend acts.
+    pub fn from_json(name: &str, arguments: &[u8]) -> Option<Result<Self, String>> {
+        let parsed = match name {
+            "edit" => edit(arguments),
+            "react" => react(arguments),
+            "messages" => messages(arguments),
+            _ => return None,
+        };
+        Some(parsed.map_err(|error| format!("{:.MAX_ERROR_CHARS$}", error.to_string())))
+    }
+}
