@@ -75,6 +75,7 @@ nav:
       - conversations.md
       - chat.md
       - rooms.md
+      - messages.md
       - app-port.md
       - time.md
       - Write a program:

@@ -113,8 +113,8 @@ export class Rig {
   }
 
   /** Signs a token for the app port, as an application's backend does. */
-  token(user: string, readable: string[] = []): string {
-    return userToken(this.#secret, user, readable.map((channel) => ({ channels: [channel], allow: ['sub', 'hst'] })));
+  token(user: string, readable: string[] = [], calls?: string[]): string {
+    return userToken(this.#secret, user, readable.map((channel) => ({ channels: [channel], allow: ['sub', 'hst'] })), calls);
   }
 
   /** Registers a function to run at the end of the test, before the processes are killed. */

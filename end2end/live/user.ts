@@ -17,7 +17,7 @@ export class User {
    */
   readonly pushed = new Set<string>();
 
-  constructor(rig: Rig, readonly name: string, port: number) {
+  constructor(rig: Rig, readonly name: string, port: number, calls?: string[]) {
     const watch = (socket: WebSocket) => {
       this.socket = socket;
       socket.on('message', (data) => {
@@ -33,7 +33,7 @@ export class User {
         watch(this);
       }
     }
-    const options = { token: rig.token(name), websocket: Watched, minReconnectDelay: 100, maxReconnectDelay: 1_000 };
+    const options = { token: rig.token(name, [], calls), websocket: Watched, minReconnectDelay: 100, maxReconnectDelay: 1_000 };
     this.client = new Centrifuge(`ws://127.0.0.1:${port}/connection/websocket`, options);
     this.client.connect();
     rig.defer(() => this.client.disconnect());

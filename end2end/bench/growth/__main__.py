@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import amendments
 import chat
 from node import Connection, Node
 
@@ -116,6 +117,8 @@ ROWS: dict[Callable[[Node, int], str], int] = {
     idle_patterns: 10_000,
     idle_consumers: 900,
     idle_groups: 90,
+    amendments.pages: 100_000,
+    amendments.reactions: 100_000,
     start: 1_000,
     memory: 5_000_000,
 }

@@ -124,6 +124,10 @@ test.describe('from format 6', () => {
     await talkers.progress();
     await talkers.stopAndVerify();
   });
+});
+
+test.describe('from format 6 or 7', () => {
+  test.skip(![6, 7].includes(releasedFormat), 'the release has another format');
 
   test('a released gateway delays the switch while it serves users, and admits nobody afterwards', async ({ rig }) => {
     const [released, upgraded] = rig.gateways;
@@ -145,7 +149,7 @@ test.describe('from format 6', () => {
     ada.client.disconnect();
     const [pid] = rig.pids([released.name]);
     process.kill(pid!, 'SIGSTOP');
-    expect(await retried(() => switchFormat(rig))).toContain('switched from log format 6');
+    expect(await retried(() => switchFormat(rig))).toContain(`switched from log format ${releasedFormat}`);
     process.kill(pid!, 'SIGCONT');
     await expect.poll(() => health(released)).toMatch(/^503 /);
     for (const user of ['ada', 'max']) expect(await admits(rig, released, user), `${user} is admitted`).toBe(false);

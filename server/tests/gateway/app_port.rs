@@ -1,5 +1,6 @@
 //! Tests the port for applications' users, with a real node. The test client writes the protocol's JSON by hand.
 
+mod amendments;
 mod claims;
 mod full_disks;
 mod keys;

@@ -3,6 +3,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
+use wiber_client::{Amendment, Client};
 
 use crate::{clean::files_with, cluster::Cluster};
 
@@ -100,6 +101,49 @@ fn deleted_and_erased_messages_leave_reads_exports_and_disks() {
     assert!(other.ok("history r").ends_with(" bob: kept\n"));
     cluster.ok("clean --timeout 1m");
     assert_eq!(files_with(&cluster, "SECRET"), "");
+}
+
+#[test]
+fn edits_and_reactions_are_shown_and_no_file_keeps_them_after_their_message() {
+    let cluster = Cluster::start(1);
+    cluster.ok("rooms add r ada");
+    cluster.ok("rooms send r ada SECRET-1");
+    cluster.ok("rooms send r ada kept");
+    let amendments = [
+        Amendment::edit("r", 1, "SECRET-2"),
+        Amendment::react("r", 1, "ada", "SECRET-3", true),
+        Amendment::edit("r", 1, "SECRET-4"),
+        Amendment::edit("r", 2, "changed"),
+        Amendment::react("r", 2, "ada", "+", true),
+    ];
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::connect(&format!("127.0.0.1:{}", cluster.port(0)))
+            .await
+            .unwrap();
+        for amendment in amendments {
+            client.amend(amendment).await.unwrap();
+        }
+    });
+    let read = cluster.ok("rooms read r -n 2");
+    assert!(read.contains(" (message 2 was edited) ada: changed\n"), "{read}");
+    assert!(read.ends_with(" (reaction to message 2) ada: +\n"), "{read}");
+
+    // The first cleaning saves the index files, which have the keys of reactions.
+    cluster.ok("clean --timeout 1m");
+    cluster.ok("rooms delete-message r 1");
+    cluster.ok("clean --timeout 1m");
+    assert_eq!(files_with(&cluster, "SECRET"), "");
+
+    let (code, export, _) = cluster.run(&["export", "r"]);
+    assert_eq!(code, Some(1));
+    let (other, file) = (Cluster::start(1), cluster.path("export"));
+    fs::write(&file, export).unwrap();
+    let (_, imported, warnings) = other.run(&["import", file.to_str().unwrap()]);
+    assert_eq!(imported, "imported 1 of 1 records\n");
+    assert!(
+        warnings.contains("left out 2 edits and reactions") && warnings.lines().count() == 1,
+        "{warnings}"
+    );
 }
 
 #[test]

@@ -5,13 +5,13 @@ use wiber_testkit::{TIMEOUT, wait_for};
 
 use super::rig::{ALL_RIGHTS, CONVERSATION_TOPIC, Outcome, Rig, User, caps, token};
 
-const ROOM: &str = "order.42";
+pub(super) const ROOM: &str = "order.42";
 
 pub(super) fn with_calls() -> Value {
     json!({"calls": ["participants", "leave", "block", "unblock", "delete"]})
 }
 
-fn add(rig: &Rig, user: &str, options: &Value) {
+pub(super) fn add(rig: &Rig, user: &str, options: &Value) {
     rig.backend_request(
         "PUT",
         &format!("/api/rooms/{ROOM}/participants/{user}"),
@@ -30,11 +30,11 @@ fn offsets(user: &mut User, mut asked: Value) -> Outcome {
     Ok(publications.map(|each| each["offset"].clone()).collect())
 }
 
-fn first_row(user: &mut User) -> Value {
+pub(super) fn first_row(user: &mut User) -> Value {
     user.call("conversations", &json!({})).expect("a list")["conversations"][0].take()
 }
 
-fn next_news(user: &mut User, kind: &str) -> Value {
+pub(super) fn next_news(user: &mut User, kind: &str) -> Value {
     loop {
         let news = user.next_push()["pub"]["data"].take();
         if news["type"] == kind {

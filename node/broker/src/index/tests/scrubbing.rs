@@ -101,10 +101,7 @@ fn known_damage_of_a_locator_does_not_wake_its_readers_again() {
         log_bytes: 0,
         has_copies: false,
     };
-    (node
-        .index
-        .replace_locators(&[], Locator::in_memory(&coverage, [])))
-    .unwrap();
+    (node.index.replace_locators(&[], Locator::empty(&coverage))).unwrap();
     let locator = node.index.locators.current().intact[0].clone();
     let mut changes = node.index.locators.watch();
     for is_news in [true, false] {

@@ -254,7 +254,7 @@ mod tests {
             log_bytes: 0,
             has_copies: false,
         };
-        let locator = Locator::in_memory(&coverage, []);
+        let locator = Locator::empty(&coverage);
         let scope = Scope {
             max_live_bytes: Some(u64::MAX),
             is_urgent: true,
