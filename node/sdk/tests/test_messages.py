@@ -52,10 +52,10 @@ class Ways:
     async def check_newest(self, data: Any, encoding: str | None = None) -> None:
         """Checks the newest record and the newest message, which differ only after an edit."""
         [publication] = (await self.user.history(self.channel, limit=1, reverse=True)).publications
-        rows = (await self.user.rpc("conversations", {"rooms": True})).data["conversations"]
+        rows = (await self.user.rpc("conversations", {})).data["conversations"]
         documents = {
             "the call messages": (await self.call("messages", limit=1))["messages"][0],
-            "the user's list": next(row["last"] for row in rows if row["topic"] == self.channel),
+            "the user's list": next(row["last"] for row in rows if row["channel"] == self.channel),
             "the page over HTTP": self.get("/api/chat/messages", channel=self.channel, limit=1)["messages"][0],
             "the record over HTTP": self.get("/api/conversations/messages", topic=self.channel, limit=1)["messages"][0],
             "the command": self.read_with_command(),
@@ -106,7 +106,7 @@ def test_a_message_reads_the_same_on_every_way(
     channel: str, shared_node: Nodes, client: wiber.Client, start: Start, tmp_path: Path
 ) -> None:
     (tmp_path / "secret").write_text(SECRET)
-    flags = "--bind 127.0.0.1 --port 0 --app-port 0 --app-secret-file secret"
+    flags = "--bind 127.0.0.1 --port 0 --app-port 0 --app-secret-file secret --app-limit messages=1000,reads=10000"
     gateway = start(str(BINARIES / "wiber-gateway"), f"--config={shared_node.config}", *flags.split())
     chat = wiber.Chat(client=client)
     if not channel.startswith("dm:"):

@@ -93,12 +93,12 @@ fn is_before_address(key: &[u8], topic: &[u8], address: u64) -> bool {
     }
 }
 
-#[cfg(test)]
-pub(crate) fn empty(coverage: &Coverage) -> Self {
-    Self::in_memory(coverage, [], |_| {})
-}
-
 impl Locator {
+    #[cfg(test)]
+    pub(crate) fn empty(coverage: &Coverage) -> Self {
+        Self::in_memory(coverage, [], |_| {})
+    }
+
     /// Builds a locator in memory. `topics` must be sorted, and so must each topic's rows.
     pub(super) fn in_memory(
         coverage: &Coverage,
