@@ -109,6 +109,7 @@ impl Locators {
                 .chain(recent.into_iter().map(Source::Recent))
                 .collect(),
             last: topic.high_watermark,
+            steps: Arc::default(),
         })
     }
 

@@ -11,7 +11,7 @@ use wiber_state::{Committed, Filter, Query, Start, State, Topic, Unread, mutant}
 use super::fetch::FetchError;
 use crate::{
     index::{Amended, ChatView, Damaged},
-    platform::runtime,
+    platform::{pauses::yield_if_slice_used, runtime},
     replica::Replica,
 };
 
@@ -127,6 +127,7 @@ impl Replica {
         let mut counts = Vec::with_capacity(markers.len());
         let mut unknown = Vec::new();
         for (at, &(person, read)) in markers.iter().enumerate() {
+            yield_if_slice_used().await;
             let state = self.await_complete_state().await?;
             counts.push(match state.unread(name, person, read, last) {
                 Unread::Known(count) => count,
@@ -155,16 +156,10 @@ impl Replica {
                     counts[at] = count;
                 }
             }
-            Ok((
-                counts,
-                steps
-                    .iter()
-                    .map(|step| 1 + step.messages.len() as u64 / RUNS_PER_COST)
-                    .sum::<u64>(),
-            ))
+            Ok(counts)
         };
-        let (counts, work) = Box::pin(self.search_chat(&reader, count)).await?;
-        *cost += work;
+        let counts = Box::pin(self.search_chat(&reader, count)).await?;
+        *cost += reader.rows.cost();
         Ok(counts)
     }
 
@@ -174,9 +169,6 @@ impl Replica {
         is_compact || self.are_segments_located()
     }
 }
-
-/// This many runs of messages cost a user as much as one record.
-const RUNS_PER_COST: u64 = 16;
 
 /// One step of a walk.
 struct Step {

@@ -30,7 +30,7 @@ use wiber_protocol::{
     chat::{
         calls::{Call, Caller, Declined, Position, Reply},
         conversation::{Mark, side_of},
-        requests::{Request, Response},
+        requests::{Deletion, Request, Response},
         rooms::Right,
     },
     line::LineError,
@@ -77,6 +77,7 @@ impl Calls {
             Request::Call(call) => self.serve_call(call, cost).await?,
             Request::Amend(amendment) => Response::Stored(Box::pin(self.amend(&amendment, cost)).await?),
             Request::Messages(query) => Response::Messages(Box::pin(self.messages(&query, cost)).await?),
+            Request::Delete(deletion) => Reply::Changed(Box::pin(self.delete(&deletion, cost)).await?).into(),
             Request::Unread(query) => Response::Unread(Box::pin(self.unread(&query, cost)).await?),
             _ => return Err(WriteError::Invalid(LineError::Unknown).into()),
         })
@@ -140,7 +141,18 @@ impl Calls {
                 topic,
                 offset,
                 caller,
-            } => Reply::Changed(Box::pin(self.delete(&topic, offset, caller.as_ref(), cost)).await?),
+            } => Reply::Changed(
+                Box::pin(self.delete(
+                    &Deletion {
+                        topic,
+                        offset,
+                        epoch: String::new(),
+                        caller,
+                    },
+                    cost,
+                ))
+                .await?,
+            ),
             Call::Erase { person, messages } => Reply::Erased(Box::pin(self.erase(&person, messages)).await?),
             Call::Participants {
                 room,

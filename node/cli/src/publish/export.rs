@@ -175,6 +175,7 @@ async fn export_topic(
         .is_some_and(|settings| settings.keep_per_key.is_some());
     let created = client.created_index(name, Consistency::Strong).await?;
     let (mut next, mut end, mut count) = (1, None, 0);
+    let mut has_amendments = false;
     while end.is_none_or(|end| next <= end) {
         let read = Read::new(name, ReadFrom::Offset(next))
             .limit(u64::MAX)
@@ -212,6 +213,7 @@ async fn export_topic(
                 problems.entry(problem).or_insert(record.offset);
             }
         }
+        has_amendments |= page.records.iter().any(|record| Event::of_line(record).is_some());
         print_lines(&page.records)?;
         count += page.records.len() as u64;
         *total += page.records.len() as u64;
@@ -232,6 +234,11 @@ async fn export_topic(
         "{name} was replaced during the export"
     );
     progress.clear();
+    if has_amendments {
+        warn(&format!(
+            "{name}: an import will leave out edits and reactions, because it changes the offsets that they name"
+        ));
+    }
     for (problem, offset) in &problems {
         warn(&format!("{name}, first at offset {offset}: {problem}"));
     }
@@ -243,8 +250,6 @@ async fn export_topic(
 fn import_problem(record: &RecordDetails) -> Option<&'static str> {
     if record.more_headers {
         Some("an import will leave out some headers, because only NATS clients can publish them")
-    } else if Event::of_line(record).and_then(Event::amended).is_some() {
-        Some("an import will leave out edits and reactions, because it changes the offsets that they name")
     } else if record.headers.contains_key(HEADER_DELETED) && people_of(&record.topic).is_some() {
         Some("an import will leave out the header wiber-deleted, because a conversation refuses it")
     } else if record.key.as_deref().is_some_and(|key| check_key(key).is_err()) {

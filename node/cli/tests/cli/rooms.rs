@@ -134,8 +134,11 @@ fn edits_and_reactions_are_shown_and_no_file_keeps_them_after_their_message() {
     cluster.ok("clean --timeout 1m");
     assert_eq!(files_with(&cluster, "SECRET"), "");
 
-    let (code, export, _) = cluster.run(&["export", "r"]);
-    assert_eq!(code, Some(1));
+    let (code, export, warnings) = cluster.run(&["export", "r"]);
+    assert!(
+        code == Some(0) && warnings.contains("leave out edits and reactions"),
+        "{warnings}"
+    );
     let (other, file) = (Cluster::start(1), cluster.path("export"));
     fs::write(&file, export).unwrap();
     let (_, imported, warnings) = other.run(&["import", file.to_str().unwrap()]);

@@ -150,6 +150,15 @@ impl Data {
         }
     }
 
+    /// Returns the body for a record that names no sender. A text that would be misread becomes a string in JSON.
+    pub fn body_without_sender(&self, topic: &str) -> Bytes {
+        if Self::from_body(self.as_bytes(), topic, None, None) == *self {
+            Bytes::copy_from_slice(self.as_bytes())
+        } else {
+            self.to_json().into_owned().into()
+        }
+    }
+
     pub fn as_bytes(&self) -> &[u8] {
         match self {
             Self::Json(text) | Self::Text(text) => text.as_bytes(),
@@ -245,8 +254,15 @@ mod tests {
                 for body in [data.body_from_user("ada", topic), data.body_from_backend("ada")] {
                     assert_eq!(Data::from_body(&body, topic, Some("ada"), None), data);
                 }
+                let anonymous = Data::from_body(&data.body_without_sender(topic), topic, None, None);
+                assert_eq!(anonymous.to_json(), data.to_json());
             }
         }
+    }
+
+    #[test]
+    fn an_ordinary_text_without_a_sender_gets_no_quotes() {
+        assert_eq!(Data::from("hi").body_without_sender("room"), "hi");
     }
 
     #[test]

@@ -102,6 +102,8 @@ pub struct AmendmentCheck {
     pub seen: Option<Seen>,
     /// The node has seen all reactions of the sender up to this offset.
     pub reactions_end: Option<u64>,
+    /// An erasure takes a reaction back only together with its notice, which needs a record at this offset.
+    pub notice_target: Option<u64>,
 }
 
 /// A change that gets no offset.
@@ -207,7 +209,7 @@ wire! { Compact:
         5 => Change(change),
     }
     struct Erasure { earlier, author as Fixed }
-    struct AmendmentCheck { created, is_by_sender, seen, reactions_end }
+    struct AmendmentCheck { created, is_by_sender, seen, reactions_end, notice_target }
     enum ChatChange {
         0 => Join { person, grant },
         1 => Leave { person },

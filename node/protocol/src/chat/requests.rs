@@ -44,6 +44,17 @@ pub enum Request {
     Amend(Amendment),
     Messages(MessagesQuery),
     Unread(UnreadQuery),
+    Delete(Deletion),
+}
+
+/// Like [`Call::Delete`], but meets nothing in another history.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Deletion {
+    pub topic: String,
+    pub offset: u64,
+    /// The epoch of `offset`.
+    pub epoch: String,
+    pub caller: Option<Caller>,
 }
 
 /// An edit of a message, or a reaction to it.
@@ -278,12 +289,20 @@ impl Request {
                 (query.caller.as_ref()).map_or(Ok(()), |caller| check_person(&caller.person))
             }
             Self::Unread(query) => check_topic(&query.room),
+            Self::Delete(deletion) => {
+                check_topic(&deletion.topic)?;
+                (deletion.caller.as_ref()).map_or(Ok(()), |caller| check_person(&caller.person))
+            }
         }
     }
 
     /// Returns whether a late copy of the request could undo a later change.
     pub fn is_change(&self) -> bool {
-        self.stored_id().is_some() || matches!(self, Self::Call(call) if call.is_change())
+        match self {
+            Self::Call(call) => call.is_change() || self.stored_id().is_some(),
+            Self::Amend(_) | Self::Delete(_) => true,
+            Self::Messages(_) | Self::Unread(_) => false,
+        }
     }
 
     /// Returns the id of the record that the request stores. Such a request is answered with [`Stored`].
@@ -372,6 +391,7 @@ impl Wire for Request {
             Self::Amend(amendment) => put!(out, 16_u8, *amendment),
             Self::Messages(query) => put!(out, 17_u8, *query),
             Self::Unread(query) => put!(out, 18_u8, *query),
+            Self::Delete(deletion) => put!(out, 19_u8, *deletion),
         }
     }
 
@@ -383,6 +403,7 @@ impl Wire for Request {
             16 => reader.get(what).map(Self::Amend),
             17 => reader.get(what).map(Self::Messages),
             18 => reader.get(what).map(Self::Unread),
+            19 => reader.get(what).map(Self::Delete),
             other => Err(DecodeError::unknown(what, other)),
         }
     }
@@ -441,6 +462,7 @@ wire! { Compact:
     enum Action { 0 => Edit(data), 1 => React(reacted) }
     struct MessagesQuery { channel, window, limit, epoch, caller }
     enum Window { 0 => Newest, 1 => Before(offset), 2 => After(offset), 3 => Around(offset) }
+    struct Deletion { topic, offset, epoch, caller }
     struct UnreadQuery { room, end, markers }
     struct Stored { offset, duplicate, logical_time }
     struct Answered { leader, cost, response }

@@ -117,6 +117,7 @@ struct BlockCall {
 struct DeleteCall {
     channel: String,
     offset: u64,
+    epoch: Option<String>,
 }
 
 impl Session {
@@ -215,8 +216,12 @@ impl Session {
             }
             "leave" => store.leave(user, arguments::<LeaveCall>(call)?.channel).await?,
             "delete" => {
-                let DeleteCall { channel, offset } = arguments(call)?;
-                store.delete(user, channel, offset).await?
+                let DeleteCall {
+                    channel,
+                    offset,
+                    epoch,
+                } = arguments(call)?;
+                store.delete(user, channel, offset, epoch).await?
             }
             method => {
                 store

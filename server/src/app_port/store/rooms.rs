@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use wiber_protocol::chat::{
     calls::{Call, Reply},
+    requests::{Deletion, Request},
     rooms::{MAX_PAGE, ParticipantPage, check_room},
 };
 
@@ -96,26 +97,43 @@ impl Store {
         self.change(user, call).await
     }
 
-    pub(crate) async fn delete(&self, user: &User, topic: String, offset: u64) -> Result<bool, Refusal> {
+    pub(crate) async fn delete(
+        &self,
+        user: &User,
+        topic: String,
+        offset: u64,
+        epoch: Option<String>,
+    ) -> Result<bool, Refusal> {
         user.try_consume(RefusingRateLimit::Messages)?;
         if topic.starts_with(wiber_protocol::chat::rooms::PERSONAL_PREFIX) {
             return Err(Refusal::DENIED);
         }
         let caller = Some(caller(user, Right::Subscribe, &topic)?);
-        self.change(
-            user,
-            Call::Delete {
+        let request = match epoch {
+            Some(epoch) => Request::Delete(Deletion {
+                topic,
+                offset,
+                epoch,
+                caller,
+            }),
+            // Nodes of 0.5.0 know only this form.
+            None => Call::Delete {
                 topic,
                 offset,
                 caller,
-            },
-        )
-        .await
+            }
+            .into(),
+        };
+        self.change(user, request).await
     }
 
-    async fn change(&self, user: &User, call: Call) -> Result<bool, Refusal> {
+    async fn change(&self, user: &User, request: impl Into<Request>) -> Result<bool, Refusal> {
         let mut cost = 0;
-        let changed = self.call(call, Instant::now(), &mut cost, Reply::changed).await;
+        let changed = self
+            .request(request.into(), Instant::now(), &mut cost, |response| {
+                response.reply()?.changed()
+            })
+            .await;
         user.account.spend_cost(cost, Instant::now());
         changed
     }

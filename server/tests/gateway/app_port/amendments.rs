@@ -122,6 +122,26 @@ fn a_change_needs_its_claim_its_message_and_room_for_its_key() {
 }
 
 #[test]
+fn a_late_call_meets_nothing_in_another_history() {
+    let rig = Rig::new(&[]);
+    let mut ada = join(&rig, "ada");
+    ada.send(ROOM, "m", "first").unwrap();
+    let epoch = page(&mut ada, json!({}))["epoch"].take();
+    for (method, mut asked) in [
+        ("messages", json!({"around": 1})),
+        ("edit", json!({"offset": 1, "id": "e", "data": "second"})),
+        ("react", json!({"offset": 1, "id": "r", "key": "+"})),
+        ("delete", json!({"offset": 1})),
+    ] {
+        asked["channel"] = ROOM.into();
+        asked["epoch"] = "other-7".into();
+        assert_eq!(ada.call(method, &asked), Err(112), "{method}");
+        asked["epoch"] = epoch.clone();
+        assert!(ada.call(method, &asked).is_ok(), "{method}");
+    }
+}
+
+#[test]
 fn no_call_shows_a_change_of_a_message_from_before_joining() {
     let rig = Rig::new(&[]);
     let mut ada = join(&rig, "ada");

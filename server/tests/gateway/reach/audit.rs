@@ -36,6 +36,7 @@ fn every_request_for_operators_and_every_deletion_leaves_one_line() {
             || method == "DELETE"
             || path.contains("cancel")
             || path.ends_with("declare_queue")
+            || ["/api/chat/edit", "/api/fn/edit_message"].contains(&path)
             || path == "/api/queues/name"
     };
     let mut requests = table();

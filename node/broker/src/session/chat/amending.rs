@@ -7,7 +7,6 @@ use wiber_protocol::{
     chat::{
         calls::{Declined, NewMessage, Position},
         conversation::side_of,
-        data::Data,
         message::{
             AMENDMENTS_FORMAT, Envelope, Event, EventKind, MAX_KEYS_OF_MESSAGE, MAX_KEYS_OF_PERSON, Reacted,
         },
@@ -30,7 +29,7 @@ use crate::replica::Replica;
 
 /// What a node has found out about an amendment.
 enum Plan {
-    Store(Draft, AmendmentCheck),
+    Store(Draft, Box<AmendmentCheck>),
     /// Nothing needs to be stored. The answer holds only if the node is current.
     Unchanged,
     Repeated(Stored),
@@ -46,9 +45,8 @@ impl Draft {
     /// `sender` is empty for the backend's edit of a message without a sender.
     fn new(asked: &Amendment, sender: &str) -> Self {
         let (kind, body) = match &asked.action {
-            // Only a sender's prefix would tell a text such as `42` from JSON.
-            Action::Edit(text @ Data::Text(_)) if sender.is_empty() => {
-                (EventKind::Edited, text.to_json().into_owned().into())
+            Action::Edit(data) if sender.is_empty() => {
+                (EventKind::Edited, data.body_without_sender(&asked.channel))
             }
             Action::Edit(data) => (EventKind::Edited, data.body_from_user(sender, &asked.channel)),
             Action::React(reacted) => (EventKind::Reacted, reacted.to_data().body_from_backend(sender)),
@@ -85,6 +83,7 @@ impl Draft {
 impl Calls {
     pub(super) async fn amend(&self, asked: &Amendment, cost: &mut u64) -> Result<Stored, CallError> {
         let amending = async {
+            self.session.check_reader(&asked.channel)?;
             let replica = self
                 .replica_in_format(AMENDMENTS_FORMAT, Declined::NeedsAmendments)
                 .await?;
@@ -104,7 +103,7 @@ impl Calls {
                     Err(error) => return Err(error),
                 };
                 let mut message = self.checked_message(&draft.message, &draft.headers).await?;
-                message.amendment = Some(Box::new(check));
+                message.amendment = Some(check);
                 // After any refusal, the next check finds its cause, or an earlier copy.
                 if let Submitted::Stored(stored) = self.submit(message).await? {
                     return Ok(stored);
@@ -112,7 +111,6 @@ impl Calls {
             }
             Err(Declined::Overloaded.into())
         };
-        self.session.check_reader(&asked.channel)?;
         let audited = ("edit message", &*format!("offset={}", asked.offset));
         self.authorized(&asked.channel, asked.person.is_some(), audited, amending)
             .await
@@ -156,14 +154,15 @@ impl Calls {
             is_by_sender: asked.person.is_some(),
             seen,
             reactions_end: None,
+            notice_target: None,
         };
         if let Action::React(reacted) = &asked.action {
-            check.reactions_end = check_reaction(replica, asked, reacted).await?;
+            check.reactions_end = check_reaction(replica, asked, reacted, cost).await?;
             if check.reactions_end.is_none() {
                 return Ok(Plan::Unchanged);
             }
         }
-        Ok(Plan::Store(draft, check))
+        Ok(Plan::Store(draft, check.into()))
     }
 }
 
@@ -199,6 +198,7 @@ async fn check_reaction(
     replica: &Replica,
     asked: &Amendment,
     reacted: &Reacted,
+    cost: &mut u64,
 ) -> Result<Option<u64>, CallError> {
     let reader = replica
         .chat_reader(&asked.channel)
@@ -209,6 +209,7 @@ async fn check_reaction(
     let keys = replica
         .search_chat(&reader, move |reader| reader.keys_of(target, &person))
         .await?;
+    *cost += reader.rows.cost();
     let known = keys.get(&reacted.key);
     if known.is_some_and(Option::is_some) == reacted.on {
         return Ok(None);

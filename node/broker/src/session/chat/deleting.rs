@@ -5,9 +5,10 @@
 
 use wiber_protocol::{
     chat::{
-        calls::{Caller, Declined},
+        calls::Declined,
         message::{Envelope, Event, EventKind},
         op::{ChatOp, ChatOutcome, NOTICE_ID_HEX_DIGITS, NOTICE_ID_PREFIX},
+        requests::Deletion,
         rooms::Access,
     },
     record::Record,
@@ -15,7 +16,7 @@ use wiber_protocol::{
 };
 use wiber_state::Committed;
 
-use super::{CallError, Calls, rooms::refusal, summaries::cost_of};
+use super::{CallError, Calls, extent::Extent, rooms::refusal, summaries::cost_of};
 
 pub(super) fn notice_id(message_id: &str) -> String {
     let hash = blake3::hash(message_id.as_bytes()).to_hex();
@@ -49,17 +50,12 @@ impl Calls {
     }
 
     /// Returns false if the message was deleted already.
-    pub(super) async fn delete(
-        &self,
-        topic: &str,
-        offset: u64,
-        caller: Option<&Caller>,
-        cost: &mut u64,
-    ) -> Result<bool, CallError> {
+    pub(super) async fn delete(&self, asked: &Deletion, cost: &mut u64) -> Result<bool, CallError> {
+        let (topic, offset, caller) = (&*asked.topic, asked.offset, asked.caller.as_ref());
         let deleting = async {
             self.replica_with_rooms().await?;
             let replica = self.session.strong_replica().await?;
-            let created = {
+            let (created, extent) = {
                 let state = replica.state.read();
                 let is_chat = state.is_chat(topic);
                 let may_ask = caller.is_none_or(|caller| match state.rooms.access(topic, &caller.person) {
@@ -74,8 +70,15 @@ impl Calls {
                     .topics
                     .get(topic)
                     .filter(|topic| is_chat && (1..=topic.high_watermark).contains(&offset));
-                found.ok_or(Declined::NoSuchMessage)?.created_index
+                (
+                    found.map(|topic| topic.created_index),
+                    Extent::new(&replica, &state, topic, Access::PLAIN),
+                )
             };
+            if !asked.epoch.is_empty() && !extent.has_epoch(&replica, &asked.epoch).await? {
+                return Err(Declined::LostPosition.into());
+            }
+            let created = created.ok_or(Declined::NoSuchMessage)?;
             let Some(message) = replica.load_offset(topic, offset).await? else {
                 return Ok(false);
             };

@@ -252,6 +252,7 @@ impl Calls {
                 is_by_sender: false,
                 seen: None,
                 reactions_end: None,
+                notice_target: found.messages.last().map(|newest| newest.offset),
             };
             record.extras.get_or_insert_default().amendment = Some(Box::new(check));
             record

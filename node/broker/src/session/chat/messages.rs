@@ -16,8 +16,6 @@ use crate::{index::Damaged, read::chat::ChatReader, replica::Replica};
 /// The size of a message in JSON without its texts, and that of a reaction without its key.
 const MESSAGE_BYTES: usize = 112;
 const REACTION_BYTES: usize = 40;
-/// This many reactions cost a user as much as one record.
-const REACTIONS_PER_COST: u64 = 32;
 
 /// The messages of a page, before their records are loaded.
 #[derive(Default)]
@@ -152,9 +150,7 @@ impl Outline {
             .collect();
         let fits = has_all
             && (self.messages.len() <= 1 || messages.iter().map(json_bytes).sum::<usize>() <= PAGE_BYTES);
-        if fits {
-            *cost += records.values().map(cost_of).sum::<u64>();
-        }
+        *cost += records.values().map(cost_of).sum::<u64>();
         Ok(fits.then_some(messages))
     }
 }
@@ -229,8 +225,7 @@ impl Calls {
         let person = query.caller.as_ref().map(|caller| caller.person.clone());
         let search = move |reader: &ChatReader| outline(reader, window, first, limit, person.as_deref());
         let mut outline = replica.search_chat(&reader, search).await?;
-        let reactions = outline.messages.iter().flat_map(|message| &message.reactions);
-        *cost += reactions.map(|reaction| reaction.count).sum::<u64>() / REACTIONS_PER_COST;
+        *cost += reader.rows.cost();
         page.messages = loop {
             match outline.load(&replica, &extent, cost).await? {
                 Some(messages) => break messages,

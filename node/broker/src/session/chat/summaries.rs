@@ -186,7 +186,7 @@ async fn earlier_line(
     let stored = replica
         .load_offset(wanted.topic, found.first().copied().unwrap_or(0))
         .await?;
-    *cost += stored.as_ref().map_or(0, cost_of);
+    *cost += reader.rows.cost() + stored.as_ref().map_or(0, cost_of);
     Ok(stored.as_ref().and_then(line_of))
 }
 

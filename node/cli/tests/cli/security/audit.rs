@@ -15,7 +15,7 @@ use super::{
 /// `POST /restore` is audited only if it begins or aborts a restore. The table's request has an empty body, and does
 /// neither.
 const UNAUDITED_REQUESTS: &str = "FORMAT,LEADER,WORKER,CRASHED,OUTLINE,FIGURES,ENQUEUE,WAIT,UNWAIT,DONE,FAIL,STEP,CHILDREN,SIGNAL,JOB orders.eu any,SEARCH orders.eu --name,\
-    PING,NODES,PUB,BATCH,SUB,HISTORY,READ,ORIGIN,ACK,NACK,STOP,PULL,RECEIPT,REJECT,DEFER,JOBS,LANES,FIND,HOLD,TAKEN,CONNECTION,REVOKE,QUEUES,QUEUE orders.new --keep-done,DELAYED,CONVERSATIONS,MARK,SEND,ROOMS,ROOM LIST,NEWS,REMOVED,RELAY,REFUSING,POSITION,PROGRESS,SCHEDULES,TOPICS,GROUPS,POST /nats/,POST /restore";
+    PING,NODES,PUB,BATCH,SUB,HISTORY,READ,ORIGIN,ACK,NACK,STOP,PULL,RECEIPT,REJECT,DEFER,JOBS,LANES,FIND,HOLD,TAKEN,CONNECTION,REVOKE,QUEUES,QUEUE orders.new --keep-done,DELAYED,CONVERSATIONS,MARK,SEND,CALL messages,CALL react,ROOMS,ROOM LIST,NEWS,REMOVED,RELAY,REFUSING,POSITION,PROGRESS,SCHEDULES,TOPICS,GROUPS,POST /nats/,POST /restore";
 
 /// Reads the first node's audit lines, without their times and colours.
 struct Lines<'a> {
@@ -85,7 +85,7 @@ async fn every_request_of_the_table_is_routine_or_leaves_one_line() {
             // Spread the requests over several users, because the audit lines for one user's refusals are rate-limited.
             let user = match port {
                 "client"
-                    if ["SCHEDULE", "JOB", "SEARCH", "REMOVE", "ROOM", "DELETE"]
+                    if ["SCHEDULE", "JOB", "SEARCH", "REMOVE", "ROOM", "DELETE", "CALL"]
                         .iter()
                         .any(|verb| request.starts_with(verb)) =>
                 {

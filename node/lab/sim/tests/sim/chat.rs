@@ -184,7 +184,7 @@ fn a_late_repeat_is_refused_if_a_worker_has_consumed_its_first_copy() {
 }
 
 #[test]
-fn a_search_beyond_its_bound_refuses_the_message_and_stores_nothing() {
+fn beyond_the_bound_of_a_search_the_locators_tell_a_new_message_from_a_repeat() {
     let outcome = with_healthy_cluster(1, 1, async |cluster| {
         // Each of these messages costs a search as much as 500 short ones.
         let (client, text) = (connect(cluster).await, "x".repeat(499 << 10));
@@ -194,11 +194,8 @@ fn a_search_beyond_its_bound_refuses_the_message_and_stores_nothing() {
                 Ok((seen + 1, false))
             );
         }
-        assert_eq!(
-            send(&client, "late", 0, "hi").await,
-            Err(Some(Refusal::UnknownSeen))
-        );
-        assert_eq!(send(&client, "late", 1, "hi").await, Ok((22, false)));
+        assert_eq!(send(&client, "late", 0, "hi").await, Ok((22, false)));
+        assert_eq!(send(&client, "late", 0, "hi").await, Ok((22, true)));
     });
     assert_eq!(outcome.failure, None);
 }

@@ -321,7 +321,7 @@ fn a_list_loads_only_its_last_messages_and_only_once() {
             let mut costs = Vec::new();
             for person in 0..TOPICS {
                 let before = read_bytes();
-                assert_eq!(list(person).await.matches("first").count(), ROUNDS);
+                assert_eq!(list(person).await.matches(r#""text":"first"#).count(), ROUNDS);
                 costs.push(read_bytes() - before);
             }
             costs.sort_unstable();
@@ -338,7 +338,7 @@ fn a_list_loads_only_its_last_messages_and_only_once() {
             ask(cluster, command, 1).await;
         }
         let page = list(0).await;
-        let counts = ["first", "second"].map(|text| page.matches(text).count());
+        let counts = ["first", "second"].map(|text| page.matches(&format!(r#""text":"{text}"#)).count());
         assert_eq!(counts, [ROUNDS - 3, 2], "{page}");
     });
     assert_eq!(failure, None);

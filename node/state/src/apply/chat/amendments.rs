@@ -31,7 +31,8 @@ impl State {
             .topics
             .existing(name)
             .filter(|topic| topic.created_index == check.created);
-        let is_stored = topic.is_some_and(|topic| topic.next_stored(target) == Some(target));
+        let has = |offset| topic.is_some_and(|topic| topic.next_stored(offset) == Some(offset));
+        let is_stored = has(target) && check.notice_target.is_none_or(has);
         if !is_stored && !mutant::is_broken(Mutant::AmendmentOutlivesTarget)
             || access.is_some_and(|access| target <= access.floor())
         {

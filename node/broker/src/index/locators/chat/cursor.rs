@@ -1,6 +1,12 @@
 //! Reads the chat rows of several locators and generations as one sorted list. Blocks on disk I/O.
 
-use std::{ops::Bound, sync::Arc};
+use std::{
+    ops::Bound,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
 
 use parking_lot::RwLock;
 
@@ -76,14 +82,30 @@ pub(super) struct ChatCursor {
     prefix: Vec<u8>,
     /// The source with the current row comes last.
     open: Vec<Open>,
+    steps: u64,
+    /// Gets the cursor's `steps` when it is dropped.
+    all_steps: Arc<AtomicU64>,
+}
+
+impl Drop for ChatCursor {
+    fn drop(&mut self) {
+        self.all_steps.fetch_add(self.steps, Relaxed);
+    }
 }
 
 impl ChatCursor {
     /// Begins at the key `first`.
-    pub(super) fn new(sources: &[Source], prefix: &[u8], first: &[u8]) -> Result<Self, Damaged> {
+    pub(super) fn new(
+        sources: &[Source],
+        prefix: &[u8],
+        first: &[u8],
+        all_steps: Arc<AtomicU64>,
+    ) -> Result<Self, Damaged> {
         let mut cursor = Self {
             prefix: prefix.to_vec(),
             open: Vec::new(),
+            steps: 0,
+            all_steps,
         };
         for source in sources {
             let position = match source.clone() {
@@ -101,6 +123,7 @@ impl ChatCursor {
     }
 
     fn insert(&mut self, source: Open) {
+        self.steps += 1;
         if source.value.is_some() {
             let at = self.open.partition_point(|other| other.key() > source.key());
             self.open.insert(at, source);

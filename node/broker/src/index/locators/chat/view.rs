@@ -2,13 +2,23 @@
 //!
 //! Rows outlive the deletion of their records, so a search asks the caller which offsets are still stored.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::BTreeMap,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
 
 use super::{
     Detail, Group, OFFSET_BYTES, TopicKey,
     cursor::{ChatCursor, Damaged, Source},
     hash_of_id, split_offset,
 };
+
+/// Visiting this many rows costs a user as much as one record.
+const STEPS_PER_COST: u64 = 32;
 
 /// A topic's chat rows at one moment.
 #[derive(Clone)]
@@ -17,6 +27,8 @@ pub(crate) struct ChatView {
     pub(in crate::index::locators) sources: Vec<Source>,
     /// The topic's newest offset at that moment. The searches ignore later records.
     pub last: u64,
+    /// How many rows the searches of this view and its clones have visited.
+    pub(in crate::index::locators) steps: Arc<AtomicU64>,
 }
 
 /// The newest edit and the reactions of one message.
@@ -64,6 +76,15 @@ impl ChatView {
         Group::new(&self.topic, kind)
     }
 
+    fn cursor(&self, prefix: &[u8], first: &[u8]) -> Result<ChatCursor, Damaged> {
+        ChatCursor::new(&self.sources, prefix, first, self.steps.clone())
+    }
+
+    /// Returns what the searches so far cost a user, in records.
+    pub(crate) fn cost(&self) -> u64 {
+        self.steps.load(Relaxed) / STEPS_PER_COST
+    }
+
     /// Returns the runs of quiet records that overlap `offsets`, sorted. They can reach beyond `offsets`.
     pub(crate) fn quiet_runs(&self, offsets: &Range<u64>) -> Result<Vec<Range<u64>>, Damaged> {
         self.runs(&self.group(Group::QUIET), offsets)
@@ -80,7 +101,7 @@ impl ChatView {
         let mut runs = Vec::new();
         // Search each source by itself, because a run of one can contain runs of another.
         for source in self.sources.chunks(1) {
-            let mut cursor = ChatCursor::new(source, &group.0, &first)?;
+            let mut cursor = ChatCursor::new(source, &group.0, &first, self.steps.clone())?;
             while let Some(run) = cursor
                 .row()
                 .and_then(|(key, value)| value.run(key))
@@ -104,7 +125,7 @@ impl ChatView {
     /// Returns the offsets that can have a record with this id that was sent while behind, or the notice of its deletion.
     pub(crate) fn offsets_of_id(&self, id: &str) -> Result<Vec<u64>, Damaged> {
         let group = self.group(Group::ID).number(hash_of_id(id));
-        let mut cursor = ChatCursor::new(&self.sources, &group.0, &group.0)?;
+        let mut cursor = self.cursor(&group.0, &group.0)?;
         let mut offsets = Vec::new();
         while let Some((key, _)) = cursor.row() {
             offsets.push(split_offset(key).1);
@@ -122,7 +143,7 @@ impl ChatView {
         mut visit: impl FnMut(u64, u64) -> Option<u64>,
     ) -> Result<(), Damaged> {
         let group = self.group(Group::AMENDMENTS);
-        let mut cursor = ChatCursor::new(&self.sources, &group.0, &group.clone().number(first).0)?;
+        let mut cursor = self.cursor(&group.0, &group.clone().number(first).0)?;
         while let Some((key, _)) = cursor.row() {
             let (target, offset) = split_offset(key);
             let target = split_offset(target).1;
@@ -138,11 +159,7 @@ impl ChatView {
     /// Returns the newest edit of the message at `target` up to the offset `last`.
     pub(crate) fn newest_edit(&self, target: u64, last: u64) -> Result<Option<u64>, Damaged> {
         let edits = self.group(Group::STATE).number(target).name(&[]).name(&[]);
-        let cursor = ChatCursor::new(
-            &self.sources,
-            &edits.0,
-            &edits.clone().number(!last.min(self.last)).0,
-        )?;
+        let cursor = self.cursor(&edits.0, &edits.clone().number(!last.min(self.last)).0)?;
         Ok(cursor.row().map(|(key, _)| !split_offset(key).1))
     }
 
@@ -154,11 +171,7 @@ impl ChatView {
     ) -> Result<Vec<Amended>, Damaged> {
         let group = self.group(Group::STATE);
         let of_target = |target: u64| group.clone().number(target);
-        let mut cursor = ChatCursor::new(
-            &self.sources,
-            &group.0,
-            &of_target(targets.first().copied().unwrap_or(0)).0,
-        )?;
+        let mut cursor = self.cursor(&group.0, &of_target(targets.first().copied().unwrap_or(0)).0)?;
         let mut all = vec![Amended::default(); targets.len()];
         for (amended, &target) in all.iter_mut().zip(targets) {
             cursor.seek(&of_target(target).0)?;
@@ -200,8 +213,8 @@ impl ChatView {
         let group = self.group(Group::STATE);
         let of_target = group.clone().number(target);
         let first = of_target.clone().name(&[]).end();
-        let mut anybody = ChatCursor::new(&self.sources, &group.0, &first)?;
-        let mut own = ChatCursor::new(&self.sources, &group.0, &first)?;
+        let mut anybody = self.cursor(&group.0, &first)?;
+        let mut own = self.cursor(&group.0, &first)?;
         let mut found = BTreeMap::new();
         while let Some(row) = state_row(&anybody).filter(|row| row.target == target) {
             let of_key = of_target.clone().name(row.key);

@@ -134,7 +134,7 @@ impl Channel {
             is_in_room: self.now.is_room,
             amends,
             notice: None,
-            job: if is_announcing && is_chat && sender.is_some() {
+            job: if is_announcing && is_chat && (sender.is_some() || event.is_some()) {
                 Job::Due
             } else {
                 Job::Unwanted
