@@ -5,6 +5,7 @@ use serde::Serialize;
 use serde_json::json;
 use wiber_client::{
     Client, Consistency, Conversation, ConversationQuery, DirectMessage, Read, ReadError, ReadFrom,
+    {ChatMessage, MessagesQuery, Window},
 };
 use wiber_protocol::chat::{
     conversation::{MAX_CONVERSATIONS, check_person, topic_of},
@@ -102,6 +103,9 @@ pub(crate) struct Reading {
     /// Do not move the read marker
     #[arg(long)]
     peek: bool,
+    /// Print up to 300 messages as people see them: with their newest text and their reactions, and without quiet records
+    #[arg(long)]
+    shown: bool,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -195,7 +199,11 @@ impl Reading {
         let read = Read::new(topic, ReadFrom::Last)
             .limit(self.last)
             .consistency(consistency);
-        let printed = print(client, &self.before.into_iter().fold(read, Read::before), json).await?;
+        let printed = if self.shown {
+            self.print_shown(client, topic, json).await?
+        } else {
+            print(client, &self.before.into_iter().fold(read, Read::before), json).await?
+        };
         if let Some((offset, reader)) = printed.zip(reader).filter(|_| !self.peek) {
             client
                 .mark_read(topic, reader, offset)
@@ -204,6 +212,41 @@ impl Reading {
         }
         Ok(())
     }
+
+    /// Returns the offset of the last printed message.
+    async fn print_shown(&self, client: &Client, topic: &str, json: bool) -> anyhow::Result<Option<u64>> {
+        let mut query = MessagesQuery::new(topic);
+        query.limit = self.last;
+        query.window = self.before.map_or(Window::Newest, Window::Before);
+        let mut printed = None;
+        for message in client.messages(query).await?.messages {
+            if json {
+                print_json(&message)?;
+            } else if !output::print(&shown_line(&message))? {
+                break;
+            }
+            printed = Some(message.offset);
+        }
+        Ok(printed)
+    }
+}
+
+fn shown_line(message: &ChatMessage) -> String {
+    let reactions =
+        (message.reactions.iter()).map(|reaction| format!(" [{} {}]", reaction.key, reaction.count));
+    let marks: String = message
+        .edited
+        .map(|_| " (edited)".to_owned())
+        .into_iter()
+        .chain(reactions)
+        .collect();
+    let line = message_line(message.user.as_deref(), message.data.as_text());
+    format!(
+        "{} {} {line}{}\n",
+        message.offset,
+        zoned_time(message.time),
+        without_controls(&marks, '⏎')
+    )
 }
 
 fn mark_read_error(error: ReadError) -> anyhow::Error {

@@ -262,7 +262,9 @@ impl Store {
 
     fn declined(&self, cause: Declined) -> Refusal {
         match cause {
-            Declined::Denied | Declined::NotARoom | Declined::DeleteDenied => Refusal::DENIED,
+            Declined::Denied | Declined::ForeignMessage | Declined::NotARoom | Declined::DeleteDenied => {
+                Refusal::DENIED
+            }
             Declined::NoSuchMessage => Refusal::bad_request(&cause.to_string()),
             Declined::Refused(ChatRefusal::TooManyRows) => {
                 self.log_and_refuse(&cause, Refusal::CLUSTER_LIMIT)

@@ -7,7 +7,7 @@ use wiber_api::role::UserRole;
 use wiber_client::{Amendment, Data, MessagePage, MessagesQuery, Stored, Window};
 use wiber_protocol::{
     chat::{calls::PAGE_MESSAGES, conversation::check_person, requests::DEFAULT_MESSAGES},
-    line::{check_id, check_topic},
+    line::check_topic,
 };
 
 use super::{body::JsonBody, rooms::change_error};
@@ -100,7 +100,7 @@ struct Change {
 from_params!(Change {
     channel: checked(check_topic) => given,
     offset: required_number(),
-    id: checked(check_id),
+    id: text(),
     seen: number(),
     epoch: text(),
 });

@@ -61,7 +61,7 @@ impl From<RoomError> for ApiError {
             RoomError::Invalid(error) => error.into(),
             RoomError::Declined(cause) => {
                 let status = match cause {
-                    Declined::Denied => StatusCode::FORBIDDEN,
+                    Declined::Denied | Declined::ForeignMessage => StatusCode::FORBIDDEN,
                     Declined::NotARoom | Declined::NoSuchMessage => StatusCode::NOT_FOUND,
                     Declined::NeedsFormat => StatusCode::SERVICE_UNAVAILABLE,
                     _ => StatusCode::CONFLICT,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use parking_lot::RwLock;
 use tokio::time::Instant;
-use wiber_protocol::chat::rooms::EXACT_UNREAD;
+use wiber_protocol::chat::{message::AMENDMENTS_FORMAT, rooms::EXACT_UNREAD};
 use wiber_state::{Committed, Filter, Query, Start, State, Topic, Unread, mutant};
 
 use super::fetch::FetchError;
@@ -163,10 +163,11 @@ impl Replica {
         Ok(counts)
     }
 
-    /// Returns false while this node, after an upgrade, has yet to make its first locators for a topic.
+    /// Returns false while this node, after an upgrade, has yet to make its first locators. From log format 8 on, reads
+    /// wait for them instead.
     pub(crate) fn is_located(&self, name: &str) -> bool {
         let is_compact = self.state.read().topics.get(name).is_some_and(Topic::is_compact);
-        is_compact || self.are_segments_located()
+        is_compact || self.log_format.current() >= AMENDMENTS_FORMAT || self.are_segments_located()
     }
 }
 

@@ -128,6 +128,13 @@ fn edits_and_reactions_are_shown_and_no_file_keeps_them_after_their_message() {
     assert!(read.contains(" (message 2 was edited) ada: changed\n"), "{read}");
     assert!(read.ends_with(" (reaction to message 2) ada: +\n"), "{read}");
 
+    let shown = cluster.ok("rooms read r -n 1 --shown");
+    assert!(shown.ends_with(" ada: changed (edited) [+ 1]\n"), "{shown}");
+    assert_eq!(
+        json_of(&cluster, "rooms read r -n 1 --shown --json")["data"],
+        "changed"
+    );
+
     // The first cleaning saves the index files, which have the keys of reactions.
     cluster.ok("clean --timeout 1m");
     cluster.ok("rooms delete-message r 1");

@@ -39,11 +39,11 @@ wire! { Compact: enum Data { 0 => Json(json), 1 => Text(text), 2 => Bytes(bytes 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidData {
-    #[error("`data` is missing")]
+    #[error("`data` is missing or has no bytes")]
     Missing,
     #[error("`data` has over 64 levels, a huge number or broken Unicode")]
     NotPortable,
-    #[error("`encoding` can only be `base64`, with such a string as `data`")]
+    #[error("`encoding` can only be `base64`, and `data` must then be a string of valid base64")]
     Encoding,
 }
 

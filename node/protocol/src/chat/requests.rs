@@ -20,7 +20,7 @@ pub use self::failure::{Cause, Failure};
 use crate::{
     chat::{
         calls::{Allowance, Call, Caller, Declined, Reply},
-        conversation::{LastMessage, check_person},
+        conversation::{LastMessage, check_person, people_of, side_of},
         data::Data,
         message::{MAX_KEY_BYTES, MessagePage, Reacted},
     },
@@ -247,7 +247,7 @@ impl MessagesQuery {
     pub fn seen_by(mut self, person: &str) -> Self {
         self.caller = Some(Caller {
             person: person.to_owned(),
-            is_granted: true,
+            is_granted: people_of(&self.channel).is_none() || side_of(&self.channel, person).is_some(),
         });
         self
     }

@@ -170,6 +170,32 @@ fn publish(rig: &Rig, query: &str, header: (&str, &str)) {
     assert_eq!(answer.status, 200, "{}", answer.text());
 }
 
+#[test]
+fn the_backend_shows_a_conversation_only_to_its_two_people() {
+    let rig = Rig::new(&[]);
+    rig.publish("dm:ada:bob", "ada: hi");
+    let status = |user| {
+        rig.home
+            .get(&format!("/api/chat/messages?channel=dm:ada:bob&user={user}"))
+            .status
+    };
+    assert_eq!(["bob", "max"].map(status), [200, 403]);
+}
+
+#[test]
+fn a_purged_reaction_cannot_be_the_first_copy_of_a_message() {
+    let rig = Rig::new(&[]);
+    let [mut ada, mut bob] = ["ada", "bob"].map(|name| join(&rig, name));
+    bob.send(ROOM, "m", "hello").unwrap();
+    react(&mut ada, 1, "+", true).unwrap();
+    rig.backend_request("POST", &format!("/api/topics/{ROOM}/purge"), "{}");
+    let late = json!({"channel": ROOM, "id": "late", "data": "hi", "seen": 1});
+    assert_eq!(
+        ada.call("send", &late),
+        Ok(json!({"offset": 3, "duplicate": false}))
+    );
+}
+
 /// Offset 1 leaves by `remove`. Its edit and its reaction are at 3 and 4, and those of offset 2 are at 5 and 6.
 fn check_leaving(publish_query: &str, remove: impl FnOnce(&Rig)) {
     let rig = Rig::new(&[]);

@@ -133,7 +133,7 @@ impl Calls {
                 .as_deref()
                 .is_some_and(|person| Some(person) != author)
         {
-            return Err(Declined::Denied.into());
+            return Err(Declined::ForeignMessage.into());
         }
         let draft = own.unwrap_or_else(|| Draft::new(asked, author.unwrap_or_default()));
         let new = &draft.message;

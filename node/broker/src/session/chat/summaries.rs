@@ -1,6 +1,6 @@
 //! Describes conversations and rooms as a list shows them.
 
-use std::sync::Arc;
+use std::{ops::ControlFlow, sync::Arc};
 
 use wiber_protocol::chat::{
     calls::Summary,
@@ -8,11 +8,16 @@ use wiber_protocol::chat::{
     message::Envelope,
     rooms::Right,
 };
-use wiber_state::{Committed, NewestEdit};
+use wiber_state::{
+    Committed, NewestEdit, {Query, Start},
+};
 
 use crate::{
     platform::pauses::yield_if_slice_used,
-    read::fetch::{FetchError, line_of},
+    read::{
+        fetch::{FetchError, line_of},
+        visit::Direction,
+    },
     replica::Replica,
 };
 
@@ -174,7 +179,23 @@ async fn earlier_line(
     cost: &mut u64,
 ) -> Result<Option<LastMessage>, FetchError> {
     if !replica.is_located(wanted.topic) {
-        return Ok(None);
+        let mut line = None;
+        let mut visit = |stored: Committed| {
+            *cost += cost_of(&stored);
+            line = line_of(&stored);
+            if line.is_some() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        };
+        let query = Query {
+            end: wanted.offset,
+            limit: 1,
+            ..Query::new(wanted.topic, Start::AtLeast(1))
+        };
+        replica.visit(query, Direction::Backwards, &mut visit).await?;
+        return Ok(line);
     }
     let Some(reader) = replica.chat_reader(wanted.topic).await? else {
         return Ok(None);

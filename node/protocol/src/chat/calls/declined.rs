@@ -38,13 +38,15 @@ pub enum Declined {
     NeedsAmendments,
     #[error("a message takes 50 different reactions, and 20 of each person")]
     TooManyReactions,
+    #[error("a person edits only their own messages")]
+    ForeignMessage,
 }
 
 impl Declined {
     /// Returns the word by which programs tell the causes apart.
     pub fn code(self) -> &'static str {
         match self {
-            Self::Denied => "not_permitted",
+            Self::Denied | Self::ForeignMessage => "not_permitted",
             Self::LostPosition | Self::CannotTell => "unknown_seen",
             Self::NeedsFormat | Self::NeedsAmendments => "needs_upgrade",
             Self::TooManyReactions => "too_many_reactions",
@@ -72,6 +74,6 @@ wire! { Compact:
     enum Declined {
         0 => Denied, 1 => LostPosition, 2 => CannotTell, 3 => NeedsTopic, 4 => NeedsSearch, 5 => NeedsFormat, 6 => Overloaded,
         7 => NotARoom, 8 => NoSuchMessage, 9 => DeleteDenied, 10 => NoQueue, 11 => Refused(refusal), 12 => NeedsAmendments,
-        13 => TooManyReactions,
+        13 => TooManyReactions, 14 => ForeignMessage,
     }
 }

@@ -52,9 +52,10 @@ impl State {
         };
         // A conversation's rows know nothing of an earlier one of the same name.
         let knows_all = topic.generation() == 0 || self.rooms.is_room(name);
+        // A row that an upgrade or a restore has made has no marker yet, and begins at the first offset.
         let row = self
             .participant(name, person)
-            .filter(|(row, _)| knows_all && row.read > 0);
+            .filter(|(row, _)| knows_all && (row.read > 0 || row.sent.first > 1));
         let trimmed = offsets.start..offsets.end.min(topic.log_start_offset);
         // Other topics delete a message without a key or a time to live only from their start.
         let deletes_anywhere = topic.deletes_done() || self.streams.get(name).is_some();

@@ -97,7 +97,7 @@ impl Action<'_> {
                 self.model(|of| of.check_cannot_tell(self.person, asked.seen.unwrap_or(u64::MAX)))
             }
             Err(CallError::Declined(Declined::NeedsAmendments)) => Ok(()),
-            Err(CallError::Declined(Declined::Denied))
+            Err(CallError::Declined(Declined::ForeignMessage))
                 if self.model(|of| of.edits_foreign_message(asked)) =>
             {
                 Ok(())
