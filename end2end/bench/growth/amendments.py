@@ -12,14 +12,16 @@ ROOM = "room"
 PAGE = 50
 KEYS = ("👍", "🎉", "👀")
 CONNECTIONS = 250
+# A node remembers each id for ten minutes.
+BEYOND_THE_IDS_S = 660
 MESSAGE = f"PUBLISH {ROOM} 100 --header sender=person-0\n{'x' * 100}"
 
 
-def ask_at_once(node: Node, commands: Iterable[str]) -> None:
+def ask_at_once(node: Node, commands: Iterable[str], count: int = CONNECTIONS) -> None:
     """A connection answers its calls one after another, so many connections must share the commits."""
-    connections = [Connection(node.port) for _ in range(CONNECTIONS)]
+    connections = [Connection(node.port) for _ in range(count)]
     rest = iter(commands)
-    while part := list(itertools.islice(rest, CONNECTIONS)):
+    while part := list(itertools.islice(rest, count)):
         for connection, command in zip(connections, part, strict=False):
             connection.send_all([command])
         for connection in connections[: len(part)]:
@@ -68,7 +70,9 @@ def pages(node: Node, messages: int) -> str:
     """The oldest and the newest 50 messages of a room have ten reactions each."""
     add_people(node, 10)
     node.line.ask_all([MESSAGE] * messages)
-    ask_at_once(node, reacting([*range(1, PAGE + 1), *range(messages - PAGE + 1, messages + 1)], people=10))
+    offsets = [*range(1, PAGE + 1), *range(messages - PAGE + 1, messages + 1)]
+    # The reactions of one person are stored one after another.
+    ask_at_once(node, reacting(offsets, people=10), count=10)
     node.restart()
     commands = {
         "50 records": f"READ {ROOM} --last {PAGE} --before {messages // 2}",
@@ -80,7 +84,7 @@ def pages(node: Node, messages: int) -> str:
 
 
 def reactions(node: Node, count: int) -> str:
-    """Each message gets 10,000 reactions."""
+    """Each message gets 10,000 reactions. The row waits for eleven minutes, until their ids are forgotten."""
     people = 10_000
     add_people(node, people)
     node.line.ask_all([MESSAGE] * (count // people))
@@ -93,6 +97,8 @@ def reactions(node: Node, count: int) -> str:
         began = time.monotonic()
         node.line.ask(command)
         times.append(time.monotonic() - began)
+    time.sleep(BEYOND_THE_IDS_S)
+    node.line.ask(MESSAGE)
     node.restart()
     return (
         f"{rate:,.0f} a second; a message with {people:,} loads in {statistics.median(times) * 1e3:.1f} ms; "

@@ -32,7 +32,7 @@ pub enum NewsEvent {
     Rewound,
 }
 
-/// Has a node make the counts that `page` needs. Without an answer, the rows get estimates, which are never too low.
+/// Has a node make the counts that `page` needs. Without an answer, the news of those people have no row.
 async fn add_counts(
     client: &Client,
     page: &mut NewsPage,
@@ -49,7 +49,11 @@ async fn add_counts(
         };
         let answers = match try_join_all(queries.iter().map(&ask)).await {
             Ok(answers) => answers,
-            Err(error) => return tracing::debug!("some news have too many unread messages: {error}"),
+            Err(error) => {
+                return tracing::debug!(
+                    "some news have no row, because no node has counted what is unread: {error}"
+                );
+            }
         };
         for (query, counts) in queries.into_iter().zip(answers) {
             for ((person, read), unread) in query.markers.into_iter().zip(counts) {

@@ -56,10 +56,11 @@ impl Row {
         self.participation.grant.allow.has(Right::Subscribe)
     }
 
-    fn in_list(&self, room: &RoomSummary) -> Conversation {
+    /// Returns `None` if no node has answered with the count. The follower then loads their list.
+    fn in_list(&self, room: &RoomSummary) -> Option<Conversation> {
         let mut row = room.for_participant(&self.participation);
-        row.unread = self.counted.map_or(row.unread, |counted| counted.unread);
-        row
+        row.unread = self.counted?.unread;
+        Some(row)
     }
 }
 
@@ -257,7 +258,7 @@ impl RoomRows {
                     RoomNews {
                         news,
                         is_quiet: false,
-                        row: Some(row.in_list(room)),
+                        row: row.in_list(room),
                     },
                 );
             }
@@ -286,7 +287,7 @@ impl RoomRows {
                 user: user.map(str::to_owned),
             },
             is_quiet: matches!(event.change, RoomChange::Message { is_quiet: true, .. }),
-            row: summary.zip(row).map(|(summary, row)| row.in_list(summary)),
+            row: summary.zip(row).and_then(|(summary, row)| row.in_list(summary)),
         };
         let rows = self.rooms.get(&event.topic);
         let subject = user.filter(|_| kind != NewsKind::Message);

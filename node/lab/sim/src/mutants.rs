@@ -222,7 +222,6 @@ fn exposing_room_faults(mutant: Mutant) -> Option<&'static [Fault]> {
         | Mutant::AmendmentsNotSaved
         | Mutant::MergeKeepsOldReaction
         | Mutant::HiddenAmendmentShown
-        | Mutant::UnreadEstimated
         | Mutant::RepeatRevivesErased
         | Mutant::AnnouncedTwice
         | Mutant::Breaks(Invariant::Rooms) => &[Fault::Reset],

@@ -99,6 +99,31 @@ fn a_list_does_not_use_the_read_index_of_an_earlier_one() {
     }
 }
 
+/// Random runs have too few quiet messages to exceed the state's ranges.
+#[test]
+fn a_marker_among_more_quiet_runs_than_the_state_keeps_has_an_exact_count() {
+    for mutant in [None, Some(Mutant::UnreadEstimated)] {
+        let outcome = with_healthy_cluster(1, 1, async |cluster| {
+            set_active_mutant(mutant);
+            let client = connect(cluster).await;
+            for offset in 1..=800 {
+                let message = DirectMessage::new("ada", "bob", "hi").expect("valid names");
+                client
+                    .send_direct(&message.quiet(offset % 2 == 0))
+                    .await
+                    .expect("a healthy cluster");
+            }
+            client
+                .mark_read("dm:ada:bob", "bob", 100)
+                .await
+                .expect("a healthy cluster");
+            let page = ask(cluster, 0, "CONVERSATIONS bob").await.expect("an answer");
+            assert_eq!(page.contains(r#""unread":350,"#), mutant.is_none(), "{page}");
+        });
+        assert_eq!(outcome.failure, None);
+    }
+}
+
 async fn connect(cluster: &Cluster) -> Client {
     switch_format(cluster, PARTICIPANTS_FORMAT).await;
     Clients::steady_client(cluster)

@@ -537,15 +537,14 @@ fn edits_and_reactions_that_outlive_their_message_are_detected() {
 }
 
 #[test]
-fn wrong_reactions_and_counts_are_detected() {
+fn wrong_reactions_are_detected() {
     assert_detected_as(Mutant::OutdatedReactionStored, "changes nothing");
     assert_detected_as(Mutant::MergeKeepsOldReaction, "a page of");
-    assert_detected_as(Mutant::UnreadEstimated, "unread");
 }
 
 #[test]
 fn edits_and_reactions_that_a_checkpoint_forgets_are_detected() {
-    assert_detected_as(Mutant::AmendmentsNotSaved, "");
+    assert_detected_as(Mutant::AmendmentsNotSaved, "than a node that never restarted");
 }
 
 #[test]
