@@ -233,6 +233,10 @@ impl Event {
 #[non_exhaustive]
 pub struct Envelope<'a> {
     topic: &'a str,
+    #[cfg_attr(
+        not(feature = "user-ids"),
+        expect(dead_code, reason = "only `given_id` reads it")
+    )]
     id: &'a str,
     body: &'a [u8],
     sender: Option<&'a str>,
