@@ -12,8 +12,8 @@ ROOM = "room"
 PAGE = 50
 KEYS = ("👍", "🎉", "👀")
 CONNECTIONS = 250
-# A node remembers each id for ten minutes.
-BEYOND_THE_IDS_S = 660
+# A node remembers this many ids, of any kind of record.
+REMEMBERED_IDS = 1_000_000
 MESSAGE = f"PUBLISH {ROOM} 100 --header sender=person-0\n{'x' * 100}"
 
 
@@ -84,10 +84,11 @@ def pages(node: Node, messages: int) -> str:
 
 
 def reactions(node: Node, count: int) -> str:
-    """Each message gets 10,000 reactions. The row waits for eleven minutes, until their ids are forgotten."""
+    """Each message gets 10,000 reactions. Other messages fill the node's memory for ids first."""
     people = 10_000
     add_people(node, people)
     node.line.ask_all([MESSAGE] * (count // people))
+    node.line.ask_all(f"PUBLISH other 1 --id m-{at}\nx" for at in range(REMEMBERED_IDS))
     node.restart()
     before, began = node.memory(), time.monotonic()
     ask_at_once(node, reacting(range(1, count // people + 1), people))
@@ -97,8 +98,6 @@ def reactions(node: Node, count: int) -> str:
         began = time.monotonic()
         node.line.ask(command)
         times.append(time.monotonic() - began)
-    time.sleep(BEYOND_THE_IDS_S)
-    node.line.ask(MESSAGE)
     node.restart()
     return (
         f"{rate:,.0f} a second; a message with {people:,} loads in {statistics.median(times) * 1e3:.1f} ms; "
