@@ -114,7 +114,7 @@ async function addParticipant(rig: Rig, name: string): Promise<void> {
 }
 
 test('devices that only follow events end like new ones, through kills and cut links', async ({ rig }) => {
-  await rig.startWiber({ hasAppPort: true });
+  await rig.startWiber({ hasAppPort: true, hasFaults: true });
   const balancer = await new Balancer().listen(rig);
   for (const name of PEOPLE) await addParticipant(rig, name);
   const connect = (name: string) => new User(rig, name, balancer.port, ['edit', 'react', 'delete']);
