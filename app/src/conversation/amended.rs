@@ -1,42 +1,46 @@
-//! Folds edits and reactions into their messages. They follow their message, so a page that has a message has them all.
+//! Folds edits and reactions into their message. They follow their message, so a page that has a message has them all.
+//!
+//! The first page has this code, so it uses no map and no parser of its own: each would add kilobytes to the download.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use wiber_api::{bidi::isolate_bidi, service::MessageView, words::NBSP};
+use wiber_protocol::chat::message::EventKind;
 
-use wiber_api::service::MessageView;
-use wiber_protocol::chat::message::{EventKind, Reacted};
-
-/// What has happened to a message since it was sent.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Amended {
-    /// The newest edit.
-    pub edit: Option<MessageView>,
-    /// The people who have reacted, by key.
-    pub reactions: BTreeMap<String, BTreeSet<String>>,
+/// Returns the key of a reaction as it is written in JSON, and whether the reaction is on.
+fn reaction(text: &str) -> Option<(&str, bool)> {
+    let (key, on) = text.strip_prefix(r#"{"key":""#)?.rsplit_once(r#"","on":"#)?;
+    Some((key, on == "true}"))
 }
 
-/// Returns the changes in `records` by the offset of their message.
-pub(super) fn fold<'a>(records: impl Iterator<Item = &'a MessageView>) -> HashMap<u64, Amended> {
-    let mut all = HashMap::<u64, Amended>::new();
-    for record in records {
-        let Some((event, target)) = record.event.as_deref().zip(record.target) else {
+/// Gives `message` its newest text from `events`. Returns a note of the edit and the reactions, which may be empty.
+pub(super) fn fold(message: &mut MessageView, events: &[&MessageView]) -> String {
+    let mut note = String::new();
+    // The key and the person of each reaction that is on.
+    let mut reactions = Vec::new();
+    for event in events {
+        if event.target != Some(message.offset) {
             continue;
-        };
-        if event == EventKind::Edited.name() {
-            all.entry(target).or_default().edit = Some(record.clone());
-        } else if event == EventKind::Reacted.name()
-            // An erasure takes reactions back without a name, and also deletes their records.
-            && let Some(person) = &record.sender
-            && let Some(Reacted { key, on }) = Reacted::from_body(record.text.as_bytes())
-        {
-            let reactions = &mut all.entry(target).or_default().reactions;
-            let people = reactions.entry(key).or_default();
+        }
+        if event.event.as_deref() == Some(EventKind::Edited.name()) {
+            message.text.clone_from(&event.text);
+            message.binary_bytes = event.binary_bytes;
+            "edited".clone_into(&mut note);
+        // An erasure takes reactions back without a name, and also deletes their records.
+        } else if let Some(((key, on), person)) = reaction(&event.text).zip(event.sender.as_deref()) {
+            reactions.retain(|known| *known != (key, person));
             if on {
-                people.insert(person.clone());
-            } else {
-                people.remove(person);
-                reactions.retain(|_, people| !people.is_empty());
+                reactions.push((key, person));
             }
         }
     }
-    all
+    while let Some(&(key, _)) = reactions.first() {
+        let before = reactions.len();
+        reactions.retain(|(other, _)| *other != key);
+        let separator = if note.is_empty() { "" } else { " · " };
+        note = format!(
+            "{note}{separator}{}{NBSP}{}",
+            isolate_bidi(key),
+            before - reactions.len()
+        );
+    }
+    note
 }

@@ -10,7 +10,6 @@ use wiber_protocol::chat::conversation::split_sender;
 
 use super::{
     Context,
-    amended::Amended,
     delivery::{Delivery, OutgoingMessage, OwnDelivery, Receipt, StoredMessage},
     links,
     marks::Marks,
@@ -27,8 +26,6 @@ use crate::{
 
 /// Maximum number of characters of a message that a conversation shows. A longer message gets a link to its full text.
 const SHOWN_CHARS: usize = 5_000;
-/// Maximum number of names in the tooltip of a reaction.
-const SHOWN_NAMES: usize = 20;
 
 /// The delivery progress of a message that this page sends. The page draws the progress as up to three filled arrows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -214,14 +211,13 @@ fn position_text(offset: Option<u64>, logical_time: Option<u64>) -> String {
 pub fn key(line: &Line) -> String {
     match line {
         Line::Deleted { from, to } => format!("hole {from} {to}"),
-        Line::Stored(stored, amended) => format!(
-            "{} {} {:?} {:?} {:?}",
-            stored.view.offset,
-            stored.view.message_id,
-            stored.own,
-            amended.edit.as_ref().map(|edit| edit.offset),
-            amended.reactions
-        ),
+        Line::Stored(stored, note) => {
+            let text = if note.is_empty() { "" } else { &stored.view.text };
+            format!(
+                "{} {} {:?} {note} {text}",
+                stored.view.offset, stored.view.message_id, stored.own
+            )
+        }
         Line::Outgoing(outgoing) => format!("{} {:?}", outgoing.message_id, outgoing.delivery),
     }
 }
@@ -236,28 +232,14 @@ pub(super) fn line_view(line: Line, context: Context, marks: Marks) -> AnyView {
             };
             view! { <li class="hole">{format!("Offset {range}: deleted.")}</li> }.into_any()
         }
-        Line::Stored(stored, amended) => stored_view(&stored, &amended, context, marks),
+        Line::Stored(stored, note) => stored_view(&stored, note, context, marks),
         Line::Outgoing(outgoing) => outgoing_view(outgoing, context),
     }
 }
 
-/// Shows that a message is edited, and its reactions.
-fn amendments(amended: &Amended) -> Option<AnyView> {
-    let edited = amended.edit.as_ref().map(|edit| {
-        view! { <a class="edited" href=pages::record(&edit.topic, edit.offset)>"edited"</a> }.into_any()
-    });
-    let reactions = amended.reactions.iter().map(|(key, people)| {
-        let names: Vec<&str> = people.iter().take(SHOWN_NAMES).map(String::as_str).collect();
-        let text = format!("{}{NBSP}{}", isolate_bidi(key), people.len());
-        view! { <span class="reaction" title=names.join(", ")>{text}</span> }.into_any()
-    });
-    let parts: Vec<AnyView> = edited.into_iter().chain(reactions).collect();
-    (!parts.is_empty()).then(|| view! { <span class="amended">{parts}</span> }.into_any())
-}
-
 fn stored_view(
     stored: &StoredMessage,
-    amended: &Amended,
+    note: String,
     Context { live, seat, .. }: Context,
     marks: Marks,
 ) -> AnyView {
@@ -265,8 +247,7 @@ fn stored_view(
     let status = stored_status(stored);
     let view = &stored.view;
     let sender = split_sender(&view.text, convo, view.sender.as_deref()).0;
-    let newest = amended.edit.as_ref().unwrap_or(view);
-    let message = shown_text(newest);
+    let message = shown_text(view);
     let at_ms = seconds_to_ms(view.timestamp);
     let is_from = |name: StoredValue<String>| sender == Some(&name.read_value());
     let own_seat = seat.filter(|seat| is_from(seat.person));
@@ -293,6 +274,7 @@ fn stored_view(
         view! { <span class=word>{word}</span> }.into_any()
     });
     let delete = seat.and_then(|seat| Some(seat.delete_button?(convo, offset)));
+    let note = (!note.is_empty()).then(|| view! { <span class="amended">{note}</span> }.into_any());
     let moment = move || {
         Clock {
             now_ms: live.last_frame_at_untracked(),
@@ -311,7 +293,7 @@ fn stored_view(
             data-state=if stored.own.is_some() { "delivered" } else { "stored" }
         >
             <span class="from" dir="auto" class:vh=is_plain>{sender.unwrap_or_default().to_owned()}</span>
-            <span class="text" dir="auto">{body(newest, message)}{amendments(amended)}</span>
+            <span class="text" dir="auto">{body(view, message)}{note}</span>
             <span class="state">
                 {status.step.filter(|_| seat.is_none()).map(progress_arrows)}
                 <a class="place" title=about href=href rel=rel>{place}</a>

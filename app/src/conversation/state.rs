@@ -14,7 +14,7 @@ use wiber_api::{service::MessageView, words::group_digits};
 use wiber_protocol::{chat::conversation::split_sender, record::MAX_BODY_BYTES};
 
 use super::{
-    amended::{self, Amended},
+    amended,
     delivery::{Delivery, OutgoingMessage, OwnDelivery, StoredMessage, UnconfirmedMessage, parse_receipt},
 };
 
@@ -56,7 +56,8 @@ pub enum Line {
         from: u64,
         to: u64,
     },
-    Stored(Box<StoredMessage>, Box<Amended>),
+    /// A message with its newest text, and a note of its edit and its reactions.
+    Stored(Box<StoredMessage>, String),
     Outgoing(OutgoingMessage),
 }
 
@@ -182,7 +183,7 @@ impl Transcript {
     /// Removes every message that a notice names, with its edits and reactions, also from the outbox. A page of the history or the answer to a
     /// publish request can arrive after the notice.
     fn drop_deleted(&mut self) {
-        let deleted: Vec<u64> = self
+        let mut deleted: Vec<u64> = self
             .stored
             .iter()
             .filter_map(|stored| stored.view.deletes)
@@ -190,11 +191,14 @@ impl Transcript {
         if deleted.is_empty() {
             return;
         }
-        let amendments = self.stored().filter(|view| {
-            view.deletes.is_none() && view.target.is_some_and(|target| deleted.contains(&target))
-        });
-        let amendments: Vec<u64> = amendments.map(|view| view.offset).collect();
-        self.retain(&|offset| !deleted.contains(&offset) && !amendments.contains(&offset));
+        for stored in &self.stored {
+            if stored.view.deletes.is_none()
+                && stored.view.target.is_some_and(|target| deleted.contains(&target))
+            {
+                deleted.push(stored.view.offset);
+            }
+        }
+        self.retain(&|offset| !deleted.contains(&offset));
         self.outbox.retain(|outgoing| match &outgoing.delivery {
             Delivery::Acknowledged(receipt) => receipt.offset.is_none_or(|offset| !deleted.contains(&offset)),
             _ => true,
@@ -471,7 +475,7 @@ impl Transcript {
     /// range of deleted messages, then the messages of the outbox.
     pub fn lines(&self) -> Vec<Line> {
         let mut lines = Vec::with_capacity(self.stored.len() + self.outbox.len());
-        let mut amended = amended::fold(self.stored());
+        let events: Vec<_> = self.stored().filter(|view| view.is_event()).collect();
         let mut expected = self.stored.front().map(|first| first.view.offset);
         for stored in &self.stored {
             let offset = stored.view.offset;
@@ -480,10 +484,9 @@ impl Transcript {
             }
             expected = Some(offset + 1);
             if !stored.view.is_event() {
-                lines.push(Line::Stored(
-                    stored.clone().into(),
-                    amended.remove(&offset).unwrap_or_default().into(),
-                ));
+                let mut shown = Box::new(stored.clone());
+                let note = amended::fold(&mut shown.view, &events);
+                lines.push(Line::Stored(shown, note));
             }
         }
         lines.extend(self.outbox.iter().cloned().map(Line::Outgoing));

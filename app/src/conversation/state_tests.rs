@@ -431,14 +431,10 @@ fn edits_and_reactions_are_shown_with_their_message_and_leave_with_it() {
         event(5, "edited", "ada", "ada: second"),
         event(6, "reacted", "ada", r#"{"key":"+","on":false}"#),
     ]);
-    let [Line::Stored(_, amended)] = &transcript.lines()[..] else {
+    let [Line::Stored(shown, note)] = &transcript.lines()[..] else {
         panic!("{:?}", transcript.lines());
     };
-    assert_eq!(amended.edit.as_ref().unwrap().text, "ada: second");
-    assert_eq!(
-        amended.reactions,
-        [("+".to_owned(), ["bob".to_owned()].into())].into()
-    );
+    assert_eq!((&*shown.view.text, &**note), ("ada: second", "edited · +\u{a0}1"));
     transcript.receive(event(7, "deleted", "ada", ""));
     assert_eq!(
         transcript.stored().map(|view| view.offset).collect::<Vec<_>>(),
