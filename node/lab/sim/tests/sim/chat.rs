@@ -8,6 +8,7 @@ use wiber_client::{Client, DirectMessage, Refusal};
 use wiber_protocol::{
     chat::{
         calls::{Call, Caller, Reply},
+        message::AMENDMENTS_FORMAT,
         op::PARTICIPANTS_FORMAT,
         rooms::Right,
     },
@@ -105,7 +106,8 @@ fn a_marker_among_more_quiet_runs_than_the_state_keeps_has_an_exact_count() {
     for mutant in [None, Some(Mutant::UnreadEstimated)] {
         let outcome = with_healthy_cluster(1, 1, async |cluster| {
             set_active_mutant(mutant);
-            let client = connect(cluster).await;
+            switch_format(cluster, AMENDMENTS_FORMAT).await;
+            let client = Clients::steady_client(cluster);
             for offset in 1..=800 {
                 let message = DirectMessage::new("ada", "bob", "hi").expect("valid names");
                 client
