@@ -58,6 +58,12 @@ export {
 } from "./messages/chat.js";
 export { Client, type ClientOptions, defaultClient, type Published } from "./messages/client.js";
 export { type SubscribeOptions, Subscription } from "./messages/subscription.js";
-export { type UserCall, type UserTokenOptions, userToken } from "./messages/token.js";
+export {
+  type AmendingCall,
+  type AmendingTokenOptions,
+  type UserCall,
+  type UserTokenOptions,
+  userToken,
+} from "./messages/token.js";
 export { type ProbeOptions, type Probes, serveProbes } from "./worker/probes.js";
 export { type Handler, Worker, type WorkerOptions } from "./worker/worker.js";

@@ -6,9 +6,11 @@ import { signingKey } from "../forms/key-file.js";
 import { checkedNames } from "../forms/line.js";
 
 /** The calls of the users' port that a token must name. */
-export type UserCall = "participants" | "leave" | "block" | "unblock" | "delete" | "edit" | "react";
+export type UserCall = "participants" | "leave" | "block" | "unblock" | "delete";
+/** The same for the calls that change a message. */
+export type AmendingCall = "edit" | "react";
 
-const CALLS: UserCall[] = ["participants", "leave", "block", "unblock", "delete", "edit", "react"];
+const CALLS: (UserCall | AmendingCall)[] = ["participants", "leave", "block", "unblock", "delete", "edit", "react"];
 
 export interface UserTokenOptions {
   /** How long the token is valid. The default is one hour. */
@@ -19,11 +21,20 @@ export interface UserTokenOptions {
   claims?: Record<string, unknown>;
 }
 
+/** Like `UserTokenOptions`, whose released type of `calls` cannot grow. */
+export interface AmendingTokenOptions extends Omit<UserTokenOptions, "calls"> {
+  /** The further calls that the user may make. The default is none. */
+  calls?: readonly (UserCall | AmendingCall)[];
+}
+
 /**
  * Returns a signed token that lets `user` connect to a gateway's `--app-port`. `secret` is a secret, or the
  * content of the gateway's `--app-secret-file`, whose first secret signs.
  */
-export function userToken(user: string, secret: string | Uint8Array, options: UserTokenOptions = {}): string {
+export function userToken(user: string, secret: string | Uint8Array, options?: UserTokenOptions): string;
+/** The same for a user who may edit messages or react to them. */
+export function userToken(user: string, secret: string | Uint8Array, options?: AmendingTokenOptions): string;
+export function userToken(user: string, secret: string | Uint8Array, options: AmendingTokenOptions = {}): string {
   checkPerson(user);
   const { ttlMs = 3_600_000, calls, claims, ...others } = options;
   const [unknown] = Object.keys(others);
