@@ -40,7 +40,7 @@ pub(crate) enum EndReason {
     Dissolved,
 }
 
-/// Returns the offset of the message with which a record is deleted: an amendment's target, or else its own.
+/// Returns the target of an edit or a reaction, and the record's own offset otherwise.
 pub(crate) fn message_of(record: &Record) -> u64 {
     (message::Event::of_line(record).and_then(message::Event::amended)).unwrap_or(record.offset)
 }
