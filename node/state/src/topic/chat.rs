@@ -135,7 +135,7 @@ impl Topic {
     }
 
     /// Like [`Self::add`]. From log format 7 on, a conversation also notes the sender, and whether the message is quiet.
-    /// Any topic notes an edit or a reaction.
+    /// Edits and reactions are noted in every kind of topic.
     pub(crate) fn add_in_format(&mut self, record: &Record, arrival: Arrival, format: Format) -> bool {
         if format.at_least(PARTICIPANTS_FORMAT)
             && let Some(people) = people_of(&record.topic)
