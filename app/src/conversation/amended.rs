@@ -11,6 +11,20 @@ fn reaction(text: &str) -> Option<(&str, bool)> {
     Some((key, on == "true}"))
 }
 
+/// Undoes the escapes of quotes and backslashes. Those of control characters stay.
+fn unescaped(key: &str) -> String {
+    let mut text = String::new();
+    let mut is_escaped = false;
+    for character in key.chars() {
+        if is_escaped && matches!(character, '"' | '\\') {
+            text.pop();
+        }
+        is_escaped = !is_escaped && character == '\\';
+        text.push(character);
+    }
+    text
+}
+
 /// Gives `message` its newest text from `events`. Returns a note of the edit and the reactions, which may be empty.
 pub(super) fn fold(message: &mut MessageView, events: &[&MessageView]) -> String {
     let mut note = String::new();
@@ -38,9 +52,17 @@ pub(super) fn fold(message: &mut MessageView, events: &[&MessageView]) -> String
         let separator = if note.is_empty() { "" } else { " · " };
         note = format!(
             "{note}{separator}{}{NBSP}{}",
-            isolate_bidi(key),
+            isolate_bidi(&unescaped(key)),
             before - reactions.len()
         );
     }
     note
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_key_shows_its_quotes_and_backslashes() {
+        assert_eq!(super::unescaped(r#"\"a\\\\\n"#), r#""a\\\n"#);
+    }
 }

@@ -37,13 +37,13 @@ use wiber_telemetry::audit::Audit;
 use crate::{
     budget::{input::MemoryBudget, output::OutputBudget},
     cluster::{membership::operator::Operator, peer::server::Server},
-    delivery::{compat::Coordinators, pulls::WatchPermits},
+    delivery::compat::Coordinators,
     jetstream::{
         batches::Batches,
         routes::{RouteCache, Routes},
     },
     observe::{counters::Counters, trace::Trace, troubles::Findings},
-    platform::machine::Machine,
+    platform::{machine::Machine, turns::Turns},
     refusal::Unavailable,
     replica::{Replica, ReplicaCell},
     report::status::{StatusBoard, StatusSource},
@@ -94,7 +94,10 @@ pub struct Broker {
     stamper: Arc<Stamper>,
     /// The coordinators of the consumer groups that have members on this node. Only used before log format 3.
     coordinators: Arc<Coordinators>,
-    pull_turns: WatchPermits,
+    /// Limits how many pulls of a group watch the state at once.
+    pull_turns: Turns<wiber_state::Key>,
+    /// By topic and person. Of the reactions that one person makes at once, `apply` would store only the first.
+    pub(crate) reaction_turns: Turns<(String, String)>,
     pub(crate) consumers: consumers::Consumers,
     routes: Arc<RouteCache>,
     pub(crate) atomic_batches: Mutex<Batches>,

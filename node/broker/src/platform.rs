@@ -8,3 +8,4 @@ pub mod pauses;
 pub mod probe_socket;
 pub mod runtime;
 pub mod transport;
+pub(crate) mod turns;

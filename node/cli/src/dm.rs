@@ -363,7 +363,9 @@ async fn print(client: &Client, read: &Read, json: bool) -> anyhow::Result<Optio
     for record in client.read_page(read).await?.records {
         let body = record.body()?;
         let envelope = Envelope::new(&record.topic, &record.id, &body, record.headers.iter());
-        let (offset, at_ms, data) = (record.offset, record.corrected_us / 1_000, envelope.data());
+        let offset = record.offset;
+        let at_ms = record.corrected_us / 1_000;
+        let data = envelope.data();
         if json {
             let deletion = envelope.event.filter(|event| event.kind == EventKind::Deleted);
             print_json(&Printed {

@@ -2,14 +2,10 @@
 //!
 //! A waiting pull writes nothing to the log. It commits a request only when this node's state shows records to deliver.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Weak},
-};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
 use rand::RngExt as _;
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::time::timeout;
 use wiber_protocol::{
     rpc::PublishOutcome,
     work_op::{Parting, WorkAction},
@@ -21,32 +17,13 @@ use crate::{platform::runtime, read::fetch::FetchError, refusal::GroupRefusal, r
 
 /// At most this many waiting pulls of a group watch for new records at the same time. The other pulls wait for their
 /// turn, so that one new record does not make every pull commit a request.
-const MAX_WATCHING_PULLS: usize = 4;
+pub(crate) const MAX_WATCHING_PULLS: usize = 4;
 /// Once a waiting pull has searched this many offsets without a match, it commits its progress. Otherwise it would
 /// search them again each time it wakes.
 const MAX_UNCOMMITTED_OFFSETS: u64 = 512;
 /// Maximum total size of the records that one pull returns. The replicated state only estimates the sizes of records
 /// without a key, so it can assign too many records to a pull. The excess goes back to the group.
 const MAX_PULL_BYTES: usize = 3 << 20;
-
-/// One semaphore per group. It limits the number of pulls that watch the state at the same time to
-/// `MAX_WATCHING_PULLS`.
-#[derive(Default)]
-pub(crate) struct WatchPermits(Mutex<BTreeMap<Key, Weak<Semaphore>>>);
-
-impl WatchPermits {
-    pub(crate) fn for_group(&self, key: &Key) -> Arc<Semaphore> {
-        let mut all = self.0.lock();
-        all.get(key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            if all.len().is_power_of_two() {
-                all.retain(|_, turns| turns.strong_count() > 0);
-            }
-            let turns = Arc::new(Semaphore::new(MAX_WATCHING_PULLS));
-            all.insert(key.clone(), Arc::downgrade(&turns));
-            turns
-        })
-    }
-}
 
 /// The records that a pull has received. If this value is dropped before [`Self::into_jobs`], the records go back to
 /// the group and their attempts do not count.

@@ -25,17 +25,29 @@ fn rows_per_entry() -> usize {
     if mutant::has_tiny_steps() { 3 } else { 16_384 }
 }
 
+/// Where the last step of each topic has stopped within one target's rows.
+type Resumptions = BTreeMap<Arc<str>, Resumption>;
+
+#[derive(Clone, Copy)]
+struct Resumption {
+    round: u64,
+    target: u64,
+    offset: u64,
+}
+
 /// Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let mut last_name: Arc<str> = "".into();
     loop {
         replica.await_period(PERIOD).await;
+        // A step that fails ends the loop below, so that its rows are visited again.
+        let mut resumptions = Resumptions::new();
         while let Leader::Own { term } = replica.leader()
             && replica.log_format.has_applied_own_term(term)
             && replica.disk_space.budget(WritePurpose::Erasing) > 0
         {
             let began = Instant::now();
-            let steps = next_steps(&replica, &mut last_name).await;
+            let steps = next_steps(&replica, &mut last_name, &mut resumptions).await;
             if steps.is_empty()
                 || !matches!(
                     replica
@@ -53,7 +65,11 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 }
 
 /// Goes round the topics with orphans, beginning after `last_name`, so that a large one starves no other.
-async fn next_steps(replica: &Replica, last_name: &mut Arc<str>) -> Vec<OrphanStep> {
+async fn next_steps(
+    replica: &Replica,
+    last_name: &mut Arc<str>,
+    resumptions: &mut Resumptions,
+) -> Vec<OrphanStep> {
     let names: Vec<_> = {
         let state = replica.state.read();
         let earlier = state
@@ -77,20 +93,24 @@ async fn next_steps(replica: &Replica, last_name: &mut Arc<str>) -> Vec<OrphanSt
             .topics
             .existing(&name)
             .and_then(Topic::orphan_round);
+        let resumption = resumptions.remove(&name);
         let planning = async {
             let Some((round, reader)) = round.zip(replica.chat_reader(&name).await?) else {
                 return Ok(None);
             };
             let name = name.clone();
             replica
-                .search_chat(&reader, move |reader| plan(reader, name, &round, budget))
+                .search_chat(&reader, move |reader| {
+                    plan(reader, name, &round, resumption, budget)
+                })
                 .await
                 .map(Some)
         };
         match planning.await {
-            Ok(Some((step, visited))) => {
-                steps.push(step);
-                budget = budget.saturating_sub(visited + TOPIC_ROWS);
+            Ok(Some(plan)) => {
+                steps.push(plan.step);
+                resumptions.extend(plan.resumption.map(|resumption| (name.clone(), resumption)));
+                budget = budget.saturating_sub(plan.visited_rows + TOPIC_ROWS);
             }
             Ok(None) => {}
             Err(error) => {
@@ -105,25 +125,41 @@ async fn next_steps(replica: &Replica, last_name: &mut Arc<str>) -> Vec<OrphanSt
     steps
 }
 
-/// Finds up to `budget` orphans of a round. Also returns the number of visited rows. Blocks.
+struct Plan {
+    step: OrphanStep,
+    resumption: Option<Resumption>,
+    visited_rows: usize,
+}
+
+/// Finds up to `budget` orphans of a round. Blocks.
 fn plan(
     reader: &ChatReader,
     topic: Arc<str>,
     round: &OrphanRound,
+    last: Option<Resumption>,
     budget: usize,
-) -> Result<(OrphanStep, usize), Damaged> {
+) -> Result<Plan, Damaged> {
+    let first_offset = last
+        .filter(|resumption| resumption.round == round.round && resumption.target == round.targets.start)
+        .map_or(0, |resumption| resumption.offset);
+    let mut resumption = None;
     let mut offsets = Vec::new();
     let mut done_below = round.targets.end;
     let mut visited = 0;
     reader
         .rows
-        .visit_amendments(round.targets.start, |target, offset| {
+        .visit_amendments(round.targets.start, first_offset, |target, offset| {
             if target >= round.targets.end {
                 return None;
             }
             // Rows of deleted records stay, so a step that stopped within their target might never get past them.
             if offsets.len() >= budget || visited >= budget && target > round.targets.start {
                 done_below = target;
+                resumption = Some(Resumption {
+                    round: round.round,
+                    target,
+                    offset,
+                });
                 return None;
             }
             visited += 1;
@@ -145,7 +181,11 @@ fn plan(
         offsets: offsets.into_iter().collect(),
         done_below,
     };
-    Ok((step, visited))
+    Ok(Plan {
+        step,
+        resumption,
+        visited_rows: visited,
+    })
 }
 
 impl Replica {

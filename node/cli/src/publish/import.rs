@@ -165,7 +165,8 @@ async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<(
             import.amendments
         ));
     }
-    let (read, earlier) = (import.read - import.amendments, import.skipped);
+    let read = import.read - import.amendments;
+    let earlier = import.skipped;
     let skipped = (earlier > 0).then(|| format!("; an earlier import has stored the other {earlier}"));
     print(&format!(
         "imported {} of {read} records{}\n",

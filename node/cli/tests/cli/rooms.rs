@@ -89,7 +89,8 @@ fn deleted_and_erased_messages_leave_reads_exports_and_disks() {
         code == Some(0) && warning.contains("leaves out the participants"),
         "{warning}"
     );
-    let (other, file) = (Cluster::start(1), cluster.path("export"));
+    let other = Cluster::start(1);
+    let file = cluster.path("export");
     assert!(!export.contains("wiber-deleted"), "{export}");
     let id = format!("deleted:{}", "5a".repeat(16));
     let downloaded_notice = json!({"topic": "r", "id": id, "text": "{}", "headers": {"wiber-deleted": "1"}});
@@ -146,7 +147,8 @@ fn edits_and_reactions_are_shown_and_no_file_keeps_them_after_their_message() {
         code == Some(0) && warnings.contains("leave out edits and reactions"),
         "{warnings}"
     );
-    let (other, file) = (Cluster::start(1), cluster.path("export"));
+    let other = Cluster::start(1);
+    let file = cluster.path("export");
     fs::write(&file, export).unwrap();
     let (_, imported, warnings) = other.run(&["import", file.to_str().unwrap()]);
     assert_eq!(imported, "imported 1 of 1 records\n");

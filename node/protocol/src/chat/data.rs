@@ -268,7 +268,8 @@ mod tests {
     #[test]
     fn each_stored_example_has_its_data() {
         for example in examples("stored") {
-            let (body, encoding) = (example["body"].as_str().unwrap(), example["encoding"].as_str());
+            let body = example["body"].as_str().unwrap();
+            let encoding = example["encoding"].as_str();
             let body = encoding.map_or_else(|| body.into(), |_| BASE64.decode(body).unwrap());
             let data = Data::from_body(
                 &body,

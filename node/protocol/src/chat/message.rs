@@ -283,7 +283,14 @@ impl<'a> Envelope<'a> {
     }
 
     pub fn data(&self) -> Data {
-        Data::from_body(self.body, self.topic, self.sender, self.content_type)
+        let data = Data::from_body(self.body, self.topic, self.sender, self.content_type);
+        match &data {
+            // See `Data::body_without_sender`.
+            Data::Json(json) if self.event.is_some() && json.starts_with('"') => {
+                Data::from_json(json, None).unwrap_or(data)
+            }
+            _ => data,
+        }
     }
 
     /// Returns the id as the sender has given it.

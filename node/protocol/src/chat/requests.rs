@@ -16,6 +16,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use serde::Serialize;
 
+pub use self::arguments::parse_arguments;
 pub use self::failure::{Cause, Failure};
 use crate::{
     chat::{

@@ -47,6 +47,7 @@ const FLAG_RESTORED: u64 = 1 << 16;
 const FLAG_CHAT_OP: u64 = 1 << 17;
 const FLAG_ERASURE: u64 = 1 << 18;
 const FLAG_AMENDMENT: u64 = 1 << 19;
+const FLAG_DELETES_LINE: u64 = 1 << 20;
 
 /// The time at which a delayed record becomes part of its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,6 +108,8 @@ pub struct Extras {
     pub erasure: Option<Box<Erasure>>,
     /// Set if the record is an edit or a reaction. Needs log format 8.
     pub amendment: Option<Box<AmendmentCheck>>,
+    /// Whether the record is the notice for one message that was not quiet. Needs log format 8.
+    pub deletes_line: bool,
 }
 
 crate::wire! { Compact: struct Origin { log_index, ordinal } }
@@ -133,6 +136,7 @@ impl Extras {
         chat_op: None,
         erasure: None,
         amendment: None,
+        deletes_line: false,
     };
 
     /// Returns the value for [`super::Record::extras`]: `None` if no field is set.
@@ -255,6 +259,7 @@ impl Extras {
             .max(self.chat_op.as_ref().map_or(0, |_| PARTICIPANTS_FORMAT))
             .max(self.erasure.as_ref().map_or(0, |_| HISTORY_FORMAT))
             .max(self.amendment.as_ref().map_or(0, |_| HISTORY_FORMAT))
+            .max(if self.deletes_line { HISTORY_FORMAT } else { 0 })
     }
 
     /// Encodes the fields in the oldest log format that can store them, so the bytes are the same before and after the
@@ -287,6 +292,7 @@ impl Extras {
             (FLAG_CHAT_OP, self.chat_op.is_some()),
             (FLAG_ERASURE, self.erasure.is_some()),
             (FLAG_AMENDMENT, self.amendment.is_some()),
+            (FLAG_DELETES_LINE, self.deletes_line),
         ];
 
         put_varint(
@@ -347,7 +353,7 @@ impl Extras {
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let flags = reader.varint("record extras")?;
         let has = |flag| flags & flag != 0;
-        if flags >= FLAG_AMENDMENT << 1 || (has(FLAG_DELAY) && has(FLAG_AT)) {
+        if flags >= FLAG_DELETES_LINE << 1 || (has(FLAG_DELAY) && has(FLAG_AT)) {
             return Err(DecodeError::unknown("record extras", flags));
         }
         let key = has(FLAG_KEY).then(|| reader.string("record key")).transpose()?;
@@ -359,6 +365,7 @@ impl Extras {
         Ok(Self {
             key,
             ends_key: has(FLAG_ENDS_KEY),
+            deletes_line: has(FLAG_DELETES_LINE),
             expect_key,
             ttl_ms,
             with_next: has(FLAG_WITH_NEXT),

@@ -9,7 +9,7 @@ use wiber_protocol::chat::{
     calls::{Position, Start},
     conversation::DEFAULT_CONVERSATIONS,
     data::{Data, parse_portable_json},
-    requests::{Request, Stored},
+    requests::{Request, Stored, parse_arguments},
     rooms::DEFAULT_PAGE,
 };
 
@@ -30,8 +30,6 @@ use crate::{
 
 const DEFAULT_HISTORY_LIMIT: u64 = 50;
 const MAX_TYPING_BYTES: usize = 1 << 10;
-/// Error texts are truncated to this length, because they can quote the client's input.
-const MAX_ERROR_CHARS: usize = 200;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -302,6 +300,5 @@ fn json_of(call: &Rpc) -> &[u8] {
 }
 
 fn arguments<T: DeserializeOwned>(call: &Rpc) -> Result<T, Refusal> {
-    serde_json::from_slice(json_of(call))
-        .map_err(|error| Refusal::bad_request(&format!("{:.MAX_ERROR_CHARS$}", error.to_string())))
+    parse_arguments(json_of(call)).map_err(|reason| Refusal::bad_request(&reason))
 }

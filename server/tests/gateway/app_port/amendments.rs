@@ -284,3 +284,90 @@ fn an_erased_persons_reactions_end() {
         json!([{"key": "+", "on": false}, null])
     );
 }
+
+#[test]
+fn the_news_of_a_change_name_nobody() {
+    let rig = Rig::new(&[]);
+    let mut ada = join(&rig, "ada");
+    ada.send(ROOM, "old", "secret").unwrap();
+    let mut bob = join(&rig, "bob");
+    bob.subscribe("#bob").unwrap();
+    react(&mut ada, 1, "+", true).unwrap();
+    assert_eq!(next_news(&mut bob, "message")["user"], Value::Null);
+}
+
+#[test]
+fn a_page_of_history_ends_within_a_long_run_of_hidden_changes() {
+    let rig = Rig::new(&["--app-limit", "messages=100000"]);
+    let mut ada = join(&rig, "ada");
+    ada.send(ROOM, "old", "secret").unwrap();
+    let mut bob = join(&rig, "bob");
+    ada.send(ROOM, "new", "hello").unwrap();
+    for version in 0..1_010 {
+        edit(&mut ada, 1, &format!("secret-{version}")).unwrap();
+    }
+    let newest = bob.call("history", &json!({"channel": ROOM})).unwrap();
+    assert_eq!(offsets(&newest["publications"]), [13]);
+    let edge = &newest["publications"][0];
+    assert_eq!(
+        json!([
+            edge["data"],
+            edge["info"],
+            edge["tags"]["quiet"],
+            edge["tags"]["target"],
+            newest["more"]
+        ]),
+        json!([{}, null, "true", null, true])
+    );
+    assert!(!newest.to_string().contains("secret"));
+    let older = bob
+        .call("history", &json!({"channel": ROOM, "before": 13}))
+        .unwrap();
+    assert_eq!(offsets(&older["publications"]), [2]);
+    let saved = json!({"channel": ROOM, "recover": true, "offset": 2, "epoch": newest["epoch"]});
+    assert_ne!(bob.ask("subscribe", &saved).unwrap()["recovered"], true);
+}
+
+#[test]
+fn a_person_reacts_on_many_connections_at_once() {
+    let rig = Rig::new(&[]);
+    join(&rig, "ada").send(ROOM, "m", "hello").unwrap();
+    let port = rig.home.port;
+    std::thread::scope(|scope| {
+        for key in 0..20 {
+            scope.spawn(move || {
+                let key = key.to_string();
+                let asked = json!({"channel": ROOM, "offset": 1, "id": key, "key": key, "user": "ada"});
+                let answer = send_request(port, "POST", "/api/chat/react", &[], asked.to_string());
+                assert_eq!(answer.status, 200, "{}", answer.text());
+            });
+        }
+    });
+    assert_eq!(
+        rig.backend_request("GET", &format!("/api/topics/{ROOM}"), "")["records"],
+        21
+    );
+}
+
+#[test]
+fn the_last_line_shows_an_edit_without_a_sender_as_its_text() {
+    let rig = Rig::new(&[]);
+    let mut ada = join(&rig, "ada");
+    rig.publish(ROOM, "score");
+    let asked = json!({"channel": ROOM, "offset": 1, "id": "e", "data": "42"});
+    rig.backend_request("POST", "/api/chat/edit", &asked.to_string());
+    let last = first_row(&mut ada)["last"].take();
+    assert_eq!(json!([last["text"], last["data"]]), json!(["42", "42"]));
+}
+
+#[test]
+fn a_wrong_argument_is_named() {
+    let rig = Rig::new(&[]);
+    let mut ada = join(&rig, "ada");
+    for method in ["react", "read"] {
+        let call = json!({"method": method, "data": {"channel": ROOM, "offset": "7"}});
+        ada.socket.send(&json!({"id": 1, "rpc": call}).to_string());
+        let error = ada.receive().unwrap()["error"].take();
+        assert!(error["message"].as_str().unwrap().contains("offset: "), "{error}");
+    }
+}

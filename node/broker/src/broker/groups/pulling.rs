@@ -77,7 +77,7 @@ impl GroupRequests<'_> {
         if let Ok(pulled) = self.try_pull(replica, key, max).await? {
             return Ok(Some(pulled));
         }
-        let turns = self.broker.pull_turns.for_group(key);
+        let turns = self.broker.pull_turns.of(key);
         let _turn = tokio::select! {
             biased;
             () = &mut give_up => return Ok(None),

@@ -4,7 +4,7 @@
 //! key = 0xff · topic key · group · offset: u64
 //!
 //! group                                the offset is of
-//! q                                    the last of some consecutive quiet records
+//! q                                    the last of some consecutive quiet records and deleted messages
 //! o · person                           the last of some consecutive messages that the person sent while behind
 //! i · hash of an id: 8 bytes           a record that was sent while behind, or the notice of that id's deletion
 //! a · target: u64                      an edit or a reaction
@@ -160,6 +160,11 @@ impl ChatRows {
             entry,
             detail: Detail::None,
         };
+        // A quiet target has its run already. Runs must not lie within each other, because a search ends at the first
+        // run that begins too late.
+        if let Some(event) = Event::of(record).filter(|_| record.extras().deletes_line) {
+            self.add_to_run(group(Group::QUIET), event.target, entry);
+        }
         if record.header(HEADER_QUIET).is_some() {
             self.add_to_run(group(Group::QUIET), offset, entry);
         } else {

@@ -3,6 +3,9 @@
 //! A device that has a page's counts must be able to apply each later event. So a reaction that changes nothing is not
 //! stored. The node looks that up first, and `apply` refuses the record if the person has written since.
 
+use std::time::Duration;
+
+use tokio::{sync::OwnedSemaphorePermit, time::timeout};
 use wiber_protocol::{
     chat::{
         calls::{Declined, NewMessage, Position},
@@ -21,11 +24,15 @@ use wiber_state::Committed;
 use super::{
     CallError, Calls,
     extent::Extent,
+    hidden::MAX_WRITE_ATTEMPTS,
     repeats::{Checked, Repeat},
-    sending::{MAX_ATTEMPTS, Submitted, may_be_outdated, may_write},
+    sending::{Submitted, may_be_outdated, may_write},
     summaries::cost_of,
 };
 use crate::replica::Replica;
+
+/// A reaction that waits this long for its person's earlier ones is declined for now.
+const MAX_WAIT_TO_REACT: Duration = Duration::from_secs(2);
 
 /// What a node has found out about an amendment.
 enum Plan {
@@ -87,7 +94,8 @@ impl Calls {
             let replica = self
                 .replica_in_format(AMENDMENTS_FORMAT, Declined::NeedsAmendments)
                 .await?;
-            for attempt in 0..MAX_ATTEMPTS {
+            let _turn = self.turn_to_react(asked).await?;
+            for attempt in 0..MAX_WRITE_ATTEMPTS {
                 let is_current = attempt > 0;
                 if is_current {
                     self.session.strong_replica().await?;
@@ -114,6 +122,17 @@ impl Calls {
         let audited = ("edit message", &*format!("offset={}", asked.offset));
         self.authorized(&asked.channel, asked.person.is_some(), audited, amending)
             .await
+    }
+
+    /// Waits for the person's earlier reactions in the topic.
+    async fn turn_to_react(&self, asked: &Amendment) -> Result<Option<OwnedSemaphorePermit>, Declined> {
+        let (Action::React(_), Some(person)) = (&asked.action, &asked.person) else {
+            return Ok(None);
+        };
+        let key = (asked.channel.clone(), person.clone());
+        let turns = self.session.broker.reaction_turns.of(&key);
+        let turn = timeout(MAX_WAIT_TO_REACT, turns.acquire_owned()).await;
+        turn.map(Result::ok).map_err(|_| Declined::Overloaded)
     }
 
     async fn plan(&self, replica: &Replica, asked: &Amendment, cost: &mut u64) -> Result<Plan, CallError> {

@@ -7,7 +7,7 @@ use wiber_protocol::{
     chat::{
         calls::Declined,
         message::{Envelope, Event, EventKind},
-        op::{ChatOp, ChatOutcome, NOTICE_ID_HEX_DIGITS, NOTICE_ID_PREFIX},
+        op::{ChatOp, ChatOutcome, HEADER_QUIET, HISTORY_FORMAT, NOTICE_ID_HEX_DIGITS, NOTICE_ID_PREFIX},
         requests::Deletion,
         rooms::Access,
     },
@@ -51,7 +51,9 @@ impl Calls {
 
     /// Returns false if the message was deleted already.
     pub(super) async fn delete(&self, asked: &Deletion, cost: &mut u64) -> Result<bool, CallError> {
-        let (topic, offset, caller) = (&*asked.topic, asked.offset, asked.caller.as_ref());
+        let topic = &*asked.topic;
+        let offset = asked.offset;
+        let caller = asked.caller.as_ref();
         let deleting = async {
             self.replica_with_rooms().await?;
             let replica = self.session.strong_replica().await?;
@@ -88,8 +90,11 @@ impl Calls {
             } else if Event::of(&message.record).is_some() {
                 return Err(Declined::NoSuchMessage.into());
             }
-            let notice = vec![self.notice(&message, created)];
-            Ok(count_notices(self.session.commit_change(&replica, notice).await?)? > 0)
+            let mut notice = self.notice(&message, created);
+            notice.extras.get_or_insert_default().deletes_line = replica.log_format.current()
+                >= HISTORY_FORMAT
+                && message.record.header(HEADER_QUIET).is_none();
+            Ok(count_notices(self.session.commit_change(&replica, vec![notice]).await?)? > 0)
         };
         self.authorized(
             topic,

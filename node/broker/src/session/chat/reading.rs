@@ -33,6 +33,8 @@ use crate::{read::visit::Direction, replica::Replica};
 
 /// The size of a publication without its data, its id and its sender.
 const PUBLICATION_BYTES: usize = 128;
+/// A call passes over at most this many hidden records. A page then ends with a blank one, and a recovery is refused.
+const MAX_HIDDEN_RECORDS: usize = 1_000;
 
 impl Calls {
     pub(super) async fn current_extent<'a>(
@@ -68,7 +70,7 @@ impl Calls {
         };
         let newest = match resumed {
             Some(saved) if can_resume => newest_visible(&replica, &extent, saved).await?,
-            _ => extent.newest,
+            _ => None,
         };
         Ok(Opened {
             access: extent.access,
@@ -76,8 +78,8 @@ impl Calls {
             epoch: extent.epoch,
             log_start_offset: extent.log_start_offset,
             high_watermark: extent.high_watermark,
-            newest,
-            can_resume,
+            newest: newest.unwrap_or(extent.newest),
+            can_resume: newest.is_some(),
         })
     }
 
@@ -107,13 +109,20 @@ impl Calls {
         let mut messages = Vec::new();
         let mut bytes = 0;
         let mut is_full = false;
+        let mut hidden = 0;
         let mut add = |stored: Committed| {
             if stored.offset <= floor {
                 return ControlFlow::Break(());
             }
             *cost += cost_of(&stored);
             if is_hidden(&stored, floor) {
-                return ControlFlow::Continue(());
+                hidden += 1;
+                if hidden < MAX_HIDDEN_RECORDS {
+                    return ControlFlow::Continue(());
+                }
+                messages.push(blank(&stored));
+                is_full = true;
+                return ControlFlow::Break(());
             }
             bytes += published_bytes(&stored);
             is_full = bytes > PAGE_BYTES && !messages.is_empty();
@@ -210,8 +219,13 @@ fn is_hidden(stored: &Committed, floor: u64) -> bool {
     target.is_some_and(|target| target <= floor) && !mutant::is_broken(Mutant::HiddenAmendmentShown)
 }
 
-/// Returns the offset of the last record that a subscription after the offset `saved` delivers, or 0.
-async fn newest_visible(replica: &Replica, extent: &Extent<'_>, saved: u64) -> Result<u64, CallError> {
+/// Returns the offset of the last record that a subscription after the offset `saved` delivers, or 0. Returns `None` if too
+/// many hidden records follow it.
+async fn newest_visible(
+    replica: &Replica,
+    extent: &Extent<'_>,
+    saved: u64,
+) -> Result<Option<u64>, CallError> {
     let floor = extent.access.floor();
     let may_hide = |topic: &Topic| floor > 0 && topic.has_amendments() || topic.may_have_orphans();
     if saved >= extent.newest
@@ -222,14 +236,17 @@ async fn newest_visible(replica: &Replica, extent: &Extent<'_>, saved: u64) -> R
             .get(extent.topic)
             .is_some_and(may_hide)
     {
-        return Ok(extent.newest);
+        return Ok(Some(extent.newest));
     }
-    let mut newest = 0;
+    let mut newest = Some(0);
+    let mut hidden = 0;
     let mut visit = |stored: Committed| {
-        if stored.offset > saved && is_hidden(&stored, floor) {
+        let is_visible = stored.offset <= saved || !is_hidden(&stored, floor);
+        hidden += 1;
+        if !is_visible && hidden < MAX_HIDDEN_RECORDS {
             return ControlFlow::Continue(());
         }
-        newest = stored.offset;
+        newest = is_visible.then_some(stored.offset);
         ControlFlow::Break(())
     };
     let query = extent.query(First::AtLeast(1), 1);
@@ -243,6 +260,18 @@ fn published_bytes(Committed { record, .. }: &Committed) -> usize {
         + record.id.len()
         + record.header(HEADER_SENDER).map_or(0, str::len)
         + escaped_bytes(&record.body)
+}
+
+/// Returns a quiet record that says nothing, from whose offset the next page can go on.
+fn blank(hidden: &Committed) -> StoredMessage {
+    StoredMessage {
+        offset: hidden.offset,
+        id: format!("hidden:{}", hidden.offset),
+        corrected_us: hidden.record.corrected_us,
+        logical_time: hidden.lamport,
+        headers: vec![(HEADER_QUIET.to_owned(), "true".to_owned())],
+        body: "{}".into(),
+    }
 }
 
 fn for_users(

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// How often a record is checked against a newer state. It is then declined for now.
-pub(super) const MAX_ATTEMPTS: usize = 4;
+const MAX_ATTEMPTS: usize = 4;
 
 /// What `apply` has made of a record.
 pub(super) enum Submitted {

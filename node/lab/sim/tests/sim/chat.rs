@@ -10,6 +10,7 @@ use wiber_protocol::{
         calls::{Call, Caller, Reply},
         message::AMENDMENTS_FORMAT,
         op::PARTICIPANTS_FORMAT,
+        requests::{MessagesQuery, Request, Response},
         rooms::Right,
     },
     config::NetworkKind::Wan,
@@ -124,6 +125,28 @@ fn a_marker_among_more_quiet_runs_than_the_state_keeps_has_an_exact_count() {
         });
         assert_eq!(outcome.failure, None);
     }
+}
+
+#[test]
+fn deleted_messages_between_those_of_a_page_add_nothing_to_its_cost() {
+    let outcome = with_healthy_cluster(1, 1, async |cluster| {
+        switch_format(cluster, AMENDMENTS_FORMAT).await;
+        let client = Clients::steady_client(cluster);
+        let message = DirectMessage::new("ada", "bob", "hi").expect("valid names");
+        client.send_direct(&message).await.expect("a healthy cluster");
+        for _ in 0..500 {
+            let stored = client.send_direct(&message).await.expect("a healthy cluster");
+            let deleted = client.delete_message("dm:ada:bob", stored.offset.expect("an offset"));
+            assert!(deleted.await.expect("a healthy cluster"));
+        }
+        let request = Request::Messages(MessagesQuery::new("dm:ada:bob"));
+        let until = Instant::now() + Duration::from_secs(5);
+        let mut cost = 0;
+        let page = client.request_chat(request, until, &mut cost, Response::messages);
+        assert_eq!(page.await.expect("a healthy cluster").messages.len(), 1);
+        assert!(cost < 8, "{cost}");
+    });
+    assert_eq!(outcome.failure, None);
 }
 
 async fn connect(cluster: &Cluster) -> Client {

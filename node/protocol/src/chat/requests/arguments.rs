@@ -1,6 +1,6 @@
 //! Reads a request from its name and its arguments in JSON, for the users' port and for the line `CALL`.
 
-use serde::Deserialize;
+use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
 use super::{Action, Amendment, DEFAULT_MESSAGES, MessagesQuery, Request, Window};
@@ -52,8 +52,21 @@ struct Messages {
 
 type Parsed = Result<Request, Box<dyn std::error::Error>>;
 
+/// Reads the arguments of a call. An error begins with the key that is wrong.
+pub fn parse_arguments<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
+    serde_json::from_slice(json).map_err(|error| {
+        let located =
+            serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(json));
+        let text = match located {
+            Err(located) if error.to_string().starts_with("invalid") => located.to_string(),
+            _ => error.to_string(),
+        };
+        format!("{text:.MAX_ERROR_CHARS$}")
+    })
+}
+
 fn edit(json: &[u8]) -> Parsed {
-    let call: Edit = serde_json::from_slice(json)?;
+    let call: Edit = parse_arguments(json)?;
     Ok(Request::Amend(Amendment {
         action: Action::Edit(Data::from_json(call.data.get(), call.encoding.as_deref())?),
         channel: call.channel,
@@ -67,7 +80,7 @@ fn edit(json: &[u8]) -> Parsed {
 }
 
 fn react(json: &[u8]) -> Parsed {
-    let call: React = serde_json::from_slice(json)?;
+    let call: React = parse_arguments(json)?;
     Ok(Request::Amend(Amendment {
         action: Action::React(Reacted {
             key: call.key,
@@ -84,7 +97,7 @@ fn react(json: &[u8]) -> Parsed {
 }
 
 fn messages(json: &[u8]) -> Parsed {
-    let call: Messages = serde_json::from_slice(json)?;
+    let call: Messages = parse_arguments(json)?;
     let query = MessagesQuery {
         window: Window::from_keys(call.before, call.after, call.around).map_err(LineError::reason)?,
         limit: call.limit.unwrap_or(DEFAULT_MESSAGES),
@@ -107,6 +120,6 @@ impl Request {
             "messages" => messages(arguments),
             _ => return None,
         };
-        Some(parsed.map_err(|error| format!("{:.MAX_ERROR_CHARS$}", error.to_string())))
+        Some(parsed.map_err(|error| error.to_string()))
     }
 }

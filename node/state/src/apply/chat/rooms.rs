@@ -306,8 +306,14 @@ impl State {
                 let may_add = self.has_space_for_rows(1);
                 self.rooms.note_outside_message(name, &person, offset, may_add);
             }
-            let (sender, is_quiet) = (sender.map(str::to_owned), record.header(HEADER_QUIET).is_some());
-            self.note_room_change(name, RoomChange::Message { sender, is_quiet });
+            let change = RoomChange::Message {
+                // The news also reach people from whom the target is hidden.
+                sender: sender
+                    .filter(|_| record.extras().amendment.is_none())
+                    .map(str::to_owned),
+                is_quiet: record.header(HEADER_QUIET).is_some(),
+            };
+            self.note_room_change(name, change);
         }
         self.move_senders_marker(record, offset);
     }

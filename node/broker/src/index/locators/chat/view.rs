@@ -85,7 +85,8 @@ impl ChatView {
         self.steps.load(Relaxed) / STEPS_PER_COST
     }
 
-    /// Returns the runs of quiet records that overlap `offsets`, sorted. They can reach beyond `offsets`.
+    /// Returns the runs of quiet records that overlap `offsets`, sorted. They can reach beyond `offsets`, and include
+    /// deleted messages.
     pub(crate) fn quiet_runs(&self, offsets: &Range<u64>) -> Result<Vec<Range<u64>>, Damaged> {
         self.runs(&self.group(Group::QUIET), offsets)
     }
@@ -135,15 +136,19 @@ impl ChatView {
         Ok(offsets)
     }
 
-    /// Visits the targets from `first` on that have edits or reactions, with the offset of each. `visit` returns the next
-    /// wanted target, which may be the same, or `None` to stop.
+    /// Visits the targets that have edits or reactions, with the offset of each, from the row of `first_target` and
+    /// `first_offset` on. `visit` returns the next wanted target, which may be the same, or `None` to stop.
     pub(crate) fn visit_amendments(
         &self,
-        first: u64,
+        first_target: u64,
+        first_offset: u64,
         mut visit: impl FnMut(u64, u64) -> Option<u64>,
     ) -> Result<(), Damaged> {
         let group = self.group(Group::AMENDMENTS);
-        let mut cursor = self.cursor(&group.0, &group.clone().number(first).0)?;
+        let mut cursor = self.cursor(
+            &group.0,
+            &group.clone().number(first_target).number(first_offset).0,
+        )?;
         while let Some((key, _)) = cursor.row() {
             let (target, offset) = split_offset(key);
             let target = split_offset(target).1;

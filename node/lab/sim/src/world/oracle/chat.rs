@@ -205,10 +205,8 @@ impl Talk {
                 || format!("marker {side} at {read} has passed an unseen message"),
             )?;
             let person = &people_of(name).expect("the topic is a conversation")[side];
-            let (found, expected) = (
-                state.unread(name, person, read, model.end),
-                self.unread(&model, side, read),
-            );
+            let found = state.unread(name, person, read, model.end);
+            let expected = self.unread(&model, side, read);
             let is_right = match found {
                 Unread::Known(count) => count == expected,
                 Unread::Unknown { at_most } => expected <= at_most,

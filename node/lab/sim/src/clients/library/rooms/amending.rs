@@ -19,7 +19,8 @@ impl Action<'_> {
 
     /// Picks few messages and keys, so that reactions meet each other.
     fn new_amendment(&self) -> Amendment {
-        let (dice, id) = (&self.app.program.dice, format!("a{}", self.number));
+        let dice = &self.app.program.dice;
+        let id = format!("a{}", self.number);
         let offset = self.model(|of| of.nth_newest_message(dice.index(dice.pick(&[1, 3, 20]))));
         let mut amendment = if dice.permille(350) {
             let mut edit = Amendment::edit(self.topic, offset, format!("{id} is the new text"));

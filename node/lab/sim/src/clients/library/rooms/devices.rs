@@ -43,6 +43,8 @@ struct Saved {
     /// The device has all records after this offset.
     complete_after: u64,
     offsets: BTreeSet<u64>,
+    /// The first visible offset when the thread was loaded.
+    start: u64,
     thread: Thread,
 }
 
@@ -144,9 +146,13 @@ impl Action<'_> {
                 .map(|of| of.offset)
                 .collect();
             saved.complete_after = saved.offsets.first().map_or(offset, |first| first - 1);
-            saved.thread = Thread::new(self.load_messages(Window::Newest).await?.as_ref(), offset);
         } else if offset < opened.high_watermark {
             self.app.program.world().count(Count::RoomsRecovered);
+        }
+        if resumed.is_none() || saved.start != opened.log_start_offset {
+            let page = self.load_messages(Window::Newest).await?;
+            saved.thread = Thread::new(page.as_ref(), opened.high_watermark);
+            saved.start = opened.log_start_offset;
         }
         saved.position = Some(Position {
             offset,

@@ -166,7 +166,9 @@ impl Channel {
 
     /// Checks a record that is about to be stored, and returns its target and its action.
     pub(super) fn check_new_amendment(&self, record: &Record, event: Event) -> Result<(u64, Action), String> {
-        let (envelope, id, target) = (Envelope::from(record), &record.id, event.target);
+        let envelope = Envelope::from(record);
+        let id = &record.id;
+        let target = event.target;
         let action = match Reacted::from_body(&record.body) {
             Some(reacted) if event.kind == EventKind::Reacted => Action::React(reacted),
             _ => Action::Edit(envelope.data()),
@@ -235,7 +237,8 @@ impl Channel {
     pub(crate) fn check_page(&self, floor: u64, person: &str, window: Window, page: &MessagePage) -> Verdict {
         let end = page.offset;
         for message in &page.messages {
-            let (offset, found) = (message.offset, Shown::from(message));
+            let offset = message.offset;
+            let found = Shown::from(message);
             self.check_not_deleted(floor, offset)?;
             require(
                 !self.message(offset)?.is_quiet

@@ -171,7 +171,8 @@ impl Channel {
 
     /// Checks a record that somebody gets although it may have been deleted by the entry `floor`.
     pub(super) fn check_not_deleted(&self, floor: u64, offset: u64) -> Verdict {
-        let (message, at) = (self.message(offset)?, self.at(floor));
+        let message = self.message(offset)?;
+        let at = self.at(floor);
         let is_orphan = message.target().is_some_and(|target| target <= at.trimmed);
         require(
             !is_orphan && message.notice.is_none_or(|notice| notice > at.end),
