@@ -393,6 +393,7 @@ groups:
           summary: "The gateway {{ $labels.instance }} refuses all users of your application. The cause is: {{ $labels.cause }}."
           description: >-
             {{ if eq $labels.cause "disk" }}Users cannot send. Add disk space, or delete topics.
+            {{- else if eq $labels.cause "check" }}Users cannot send, because the URL of --app-check fails. The gateway's log has the cause.
             {{- else if eq $labels.cause "topics" }}Users cannot begin conversations. Raise limits.max_topics, or delete topics.
             {{- else if eq $labels.cause "memory" }}Users cannot begin conversations or join rooms. Add memory to the node that `wiber status` names, or delete topics.
             {{- else if eq $labels.cause "connections" }}Users cannot connect. Add a gateway, or raise its limit of open files.

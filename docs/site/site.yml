@@ -76,6 +76,8 @@ nav:
       - chat.md
       - rooms.md
       - messages.md
+      - moderation.md
+      - moving-chats.md
       - app-port.md
       - time.md
       - Write a program:

@@ -30,6 +30,9 @@ pub(crate) enum Cause {
     Disk,
     Memory,
     Slow,
+    /// The backend has refused a record.
+    Check,
+    CheckFailed,
     Unavailable,
 }
 
@@ -52,6 +55,8 @@ const LABELS: [&str; Cause::Unavailable as usize + 1] = [
     "disk",
     "memory",
     "slow",
+    "check",
+    "check_failed",
     "unavailable",
 ];
 

@@ -9,9 +9,11 @@
 //! | [`roster`], [`mailbox`] | find the sockets for presence, typing, news and removals |
 //! | [`news`], [`room_followers`] | tell users of changes in their conversations and rooms |
 //! | [`keys`], [`token`], [`rights`], [`limits`] | who a user is, and what that user may do |
+//! | [`check`] | ask the backend before a user's record is stored |
 //! | [`warnings`] | tell the operator once that a token may not do what its author expects |
 //! | [`wire`], [`payload`], [`position`], [`refusal`] | the protocol's messages, data, epochs and codes |
 
+mod check;
 mod cursor;
 mod keys;
 mod limits;
@@ -46,7 +48,15 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use wiber_client::Client;
 
-use self::{keys::Keys, limits::Limits, port::Port, roster::Roster, store::Store, strangers::Strangers};
+use self::{
+    check::Check,
+    keys::Keys,
+    limits::Limits,
+    port::Port,
+    roster::Roster,
+    store::{Policy, Store},
+    strangers::Strangers,
+};
 use crate::{
     app_figures::AppFigures,
     app_queue::AppQueueBegun,
@@ -100,6 +110,21 @@ pub(crate) struct AppPortOptions {
     /// past
     #[arg(long, env = "WIBER_APP_RECOVERY_NEEDS_HISTORY", value_parser = clap::builder::BoolishValueParser::new())]
     app_recovery_needs_history: bool,
+    /// Post each message, edit and reaction of a user to this URL before it is stored. 2xx accepts it, and 403 refuses it
+    #[arg(long, env = "WIBER_APP_CHECK", value_name = "URL", value_parser = check::parse_url, requires_all = ["app_port", "app_check_secret_file"])]
+    app_check: Option<url::Url>,
+    /// File with the secrets that sign the requests of --app-check as in Standard Webhooks, one per line
+    #[arg(
+        long,
+        env = "WIBER_APP_CHECK_SECRET_FILE",
+        hide_env_values = true,
+        value_name = "FILE",
+        requires = "app_check"
+    )]
+    app_check_secret_file: Option<PathBuf>,
+    /// Let users report messages. Each report becomes a job of this queue, with all versions of the message
+    #[arg(long, env = "WIBER_APP_REPORTS", value_name = "QUEUE", value_parser = crate::app_queue::parse_name, requires = "app_port")]
+    app_reports: Option<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -108,6 +133,8 @@ pub(crate) enum AppPortError {
     Limit(String),
     #[error("cannot use --app-secret-file {0}")]
     Keys(io::Error),
+    #[error("cannot use {0}")]
+    Check(io::Error),
     #[error("cannot listen on {0} for users: {1} (see --app-port and --app-bind)")]
     Listen(SocketAddr, io::Error),
 }
@@ -119,7 +146,7 @@ pub(crate) struct AppPort {
     pub(crate) url: String,
     keys: Keys,
     limits: Limits,
-    recovery_needs_history: bool,
+    policy: Policy,
 }
 
 /// The parts of the gateway that the port works with.
@@ -148,6 +175,15 @@ impl AppPort {
         };
         let limits = Limits::from_overrides(&options.app_limit).map_err(AppPortError::Limit)?;
         let keys = Keys::load_and_watch(path, options.app_audience).map_err(AppPortError::Keys)?;
+        let check = options
+            .app_check
+            .zip(options.app_check_secret_file)
+            .map(|(url, secrets)| Check::new(url, secrets));
+        let policy = Policy {
+            recovery_needs_history: options.app_recovery_needs_history,
+            check: check.transpose().map_err(AppPortError::Check)?,
+            reports: options.app_reports,
+        };
         let wanted = SocketAddr::new(options.app_bind.unwrap_or(reach.listen_address(port).ip()), port);
         let (listener, address) = http::listen(wanted)
             .await
@@ -163,7 +199,7 @@ impl AppPort {
             url,
             keys,
             limits,
-            recovery_needs_history: options.app_recovery_needs_history,
+            policy,
         }))
     }
 
@@ -196,7 +232,7 @@ impl AppPort {
                     (people.into(), parts.app_queue),
                     parts.cluster,
                     figures.clone(),
-                    self.recovery_needs_history,
+                    self.policy,
                 ),
                 roster: Roster::new(self.limits, figures.clone()).into(),
                 strangers: Strangers::new(max_sockets),

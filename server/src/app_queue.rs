@@ -15,9 +15,12 @@ pub(crate) struct AppQueueOptions {
     /// Add a job named `message` to this queue for each message of a conversation or a room
     #[arg(long, env = "WIBER_APP_QUEUE", value_name = "NAME", value_parser = parse_name)]
     app_queue: Option<String>,
+    /// Name the jobs of --app-queue by their kind: message, edited, reacted, deleted or emptied. The queue keeps this for good
+    #[arg(long, env = "WIBER_APP_EVENTS", value_parser = clap::builder::BoolishValueParser::new(), requires = "app_queue")]
+    app_events: bool,
 }
 
-fn parse_name(name: &str) -> Result<String, &'static str> {
+pub(crate) fn parse_name(name: &str) -> Result<String, &'static str> {
     check_room(name)
         .map(|()| name.to_owned())
         .map_err(|_| "this is no topic's name, or is a pattern, a conversation or one of Wiber's own topics")
@@ -84,7 +87,7 @@ impl AppQueueOptions {
                 });
                 reported = failure;
             };
-            wiber_feeds::announce_messages(&client, &queue, tell).await;
+            wiber_feeds::announce_messages(&client, &queue, self.app_events, tell).await;
         }));
         watching
     }

@@ -11,6 +11,7 @@ mod batch;
 mod board;
 mod body;
 mod chat;
+mod chats;
 mod clients;
 mod conversations;
 mod download;
@@ -99,6 +100,7 @@ pub(crate) fn router(
     let mut api = records::routes()
         .merge(conversations::routes())
         .merge(chat::routes())
+        .merge(chats::routes())
         .merge(rooms::routes())
         .merge(users::routes())
         .merge(batch::routes())

@@ -13,6 +13,7 @@ use crate::{
     bench::BenchOptions,
     bench_suite::SuiteOptions,
     certs::CertsOptions,
+    chats::ChatsOptions,
     clean::CleanOptions,
     clock::ClockOptions,
     completions::CompletionsOptions,
@@ -72,6 +73,8 @@ pub(crate) enum Command {
     Dm(DmOptions),
     /// List the rooms, add or remove participants, or send, read and delete a room's messages
     Rooms(RoomsOptions),
+    /// Export and import conversations and rooms, change a person's settings for one, or report a message
+    Chats(ChatsOptions),
     /// Print a token with which a user of an application connects
     Token(TokenOptions),
     /// Remove, block or erase a user of an application

@@ -12,6 +12,7 @@ pub mod bench;
 mod bench_suite;
 mod board;
 mod certs;
+mod chats;
 mod clean;
 mod cli;
 mod clock;
@@ -79,6 +80,7 @@ pub fn main(commit: &str) -> ExitCode {
         cli::Command::Sub(options) => sub::run(&options),
         cli::Command::History(options) => history::run(&options),
         cli::Command::Dm(options) => dm::run(&options),
+        cli::Command::Chats(options) => chats::run(&options),
         cli::Command::Rooms(options) => rooms::run(&options),
         cli::Command::Token(options) => token::run(&options),
         cli::Command::Users(options) => users::run(&options),

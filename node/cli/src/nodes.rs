@@ -102,6 +102,14 @@ impl NodesOptions {
         Ok(nodes)
     }
 
+    /// For a command whose `--user` names a person, and no login.
+    pub(crate) fn without_user(&self) -> Self {
+        Self {
+            user: None,
+            ..self.clone()
+        }
+    }
+
     /// Returns the nodes that the configuration file lists now. Returns `None` if there is no file, or if the file is
     /// invalid, for example during an edit.
     pub(crate) async fn read_again(&self) -> Option<Vec<NodeSpec>> {

@@ -2,11 +2,12 @@
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use serde_json::json;
+use serde_json::{Value, json};
 use wiber_client::{Client, Consistency, DirectMessage, Grant, History, ListedRoom, Participant, RightSet};
 use wiber_protocol::chat::rooms::{MAX_PAGE, check_room};
 
 use crate::{
+    chats::{optional_json, parse_json, print_change},
     dm::{self, Message, Reading, parse_person},
     exit::usage_error,
     exit_codes,
@@ -47,6 +48,16 @@ enum Action {
         allow: RightSet,
         #[arg(long, value_name = "WHICH", help = "Which messages they may read: all or since_joining", default_value = "since_joining", value_parser = str::parse::<History>)]
         history: History,
+    },
+    /// Print a room's data, such as its title, or replace it
+    #[command(after_help = exit_codes!("if the data is printed or stored", "if not, or if the result is unknown"))]
+    Data {
+        /// The room
+        #[arg(value_parser = parse_room)]
+        room: String,
+        /// Up to 1 KiB of JSON, such as '{"title": "Team"}'; null removes the data
+        #[arg(value_name = "JSON", value_parser = parse_json)]
+        data: Option<Value>,
     },
     /// Remove participants. They get no later message
     #[command(after_help = exit_codes!("if none of them is in the room", "if not; it is safe to repeat the command"))]
@@ -164,6 +175,14 @@ pub(crate) fn run(options: &RoomsOptions) -> anyhow::Result<()> {
                     json,
                 )
                 .await
+            }
+            Action::Data { room, data: None } => print_json(&json!(client.room_data(room).await?)).map(drop),
+            Action::Data {
+                room,
+                data: Some(data),
+            } => {
+                let changed = client.set_room_data(room, optional_json(data)).await?;
+                print_change(changed, &format!("the data of {room}"), json)
             }
             Action::Remove { who } => remove(&client, who, json).await,
             Action::Show { room } => show(&client, room, json).await,

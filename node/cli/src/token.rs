@@ -32,7 +32,7 @@ pub(crate) struct TokenOptions {
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = when::time_span)]
     ttl: Duration,
     /// The calls that the user may make besides the ordinary ones, with commas
-    #[arg(long, value_name = "CALLS", value_delimiter = ',', value_parser = ["participants", "leave", "block", "unblock", "delete", "edit", "react"])]
+    #[arg(long, value_name = "CALLS", value_delimiter = ',', value_parser = ["participants", "leave", "block", "unblock", "delete", "edit", "react", "set", "blocks", "report"])]
     calls: Vec<String>,
     /// Further claims, as a JSON object
     #[arg(long, value_name = "JSON", value_parser = |text: &str| serde_json::from_str::<Map<String, Value>>(text))]

@@ -92,6 +92,18 @@ struct GatewayArgs {
     /// Add a job to this queue for each message of a conversation or a room
     #[arg(long, value_name = "NAME")]
     app_queue: Option<OsString>,
+    /// Also add jobs for edits, reactions and deletions, named by their kind
+    #[arg(long)]
+    app_events: bool,
+    /// Ask this URL before a user's message is stored
+    #[arg(long, value_name = "URL")]
+    app_check: Option<OsString>,
+    /// The secrets that sign the requests of --app-check
+    #[arg(long, value_name = "FILE")]
+    app_check_secret_file: Option<OsString>,
+    /// Add a job to this queue for each report of a user
+    #[arg(long, value_name = "QUEUE")]
+    app_reports: Option<OsString>,
     /// The format of the logs: text or json
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<OsString>,
@@ -123,12 +135,16 @@ impl GatewayArgs {
             ("--tls-key", &self.tls_key),
             ("--log-format", &self.log_format),
             ("--app-queue", &self.app_queue),
+            ("--app-check", &self.app_check),
+            ("--app-check-secret-file", &self.app_check_secret_file),
+            ("--app-reports", &self.app_reports),
             ("--app-port", &self.app_port.map(|port| port.to_string().into())),
             ("--app-secret-file", &self.app_secret(data_root)?.map(Into::into)),
         ] {
             words.extend(value.iter().flat_map(|value| [option.into(), value.clone()]));
         }
         words.extend(self.allow_faults.then(|| "--allow-faults".into()));
+        words.extend(self.app_events.then(|| "--app-events".into()));
         if self.app_recovery_needs_history {
             words.push("--app-recovery-needs-history".into());
         }

@@ -2,7 +2,8 @@
 
 use clap::{Args, Subcommand};
 use wiber_api::words::count_with_noun;
-use wiber_client::ErasedUser;
+use wiber_client::{Client, ErasedUser};
+use wiber_protocol::chat::rooms::MAX_PAGE;
 
 use crate::{dm::parse_person, exit::usage_error, exit_codes, nodes::NodesOptions, output, runtime, topic};
 
@@ -30,6 +31,20 @@ enum Action {
     /// Let OTHER write to NAME again
     #[command(after_help = exit_codes!("if there is no such block any more", "if not, or if the result is unknown"))]
     Unblock(Block),
+    /// List whom NAME blocks
+    #[command(after_help = exit_codes!("if a majority answered", "if not"))]
+    Blocks {
+        /// The user who blocks
+        #[arg(id = "name", value_name = "NAME", value_parser = parse_person)]
+        user: String,
+    },
+    /// Print the number of a user's unread messages outside muted and hidden chats, up to 1000
+    #[command(after_help = exit_codes!("if a majority answered", "if not"))]
+    Unread {
+        /// Whose messages to count
+        #[arg(id = "name", value_name = "NAME", value_parser = parse_person)]
+        user: String,
+    },
     /// Delete all conversations of a user, with the messages of both sides; take the user out of all rooms and blocks
     #[command(after_help = exit_codes!("if all are deleted", "if some may be left"))]
     Erase {
@@ -97,12 +112,34 @@ pub(crate) fn run(options: &UsersOptions) -> anyhow::Result<()> {
                 };
                 format!("{name} {state} {other}\n")
             }
+            Action::Blocks { user } => blocks_text(&client, user).await?,
+            Action::Unread { user } => format!("{}\n", client.unread_total(user).await?),
             Action::Erase { user, rooms, .. } => {
                 erasure_text(user, client.erase_user(user, *rooms).await?, *rooms)
             }
         };
         output::print(&done).map(drop)
     })
+}
+
+async fn blocks_text(client: &Client, user: &str) -> anyhow::Result<String> {
+    let mut text = String::new();
+    let mut after = None;
+    loop {
+        let page = client.blocks(user, after.as_deref(), MAX_PAGE).await?;
+        for name in &page.blocks {
+            // A name can have a line break.
+            text.extend(
+                name.chars()
+                    .map(|character| if character.is_control() { ' ' } else { character }),
+            );
+            text.push('\n');
+        }
+        after = page.next_after;
+        if after.is_none() {
+            return Ok(text);
+        }
+    }
 }
 
 fn erasure_text(user: &str, erased: ErasedUser, in_rooms: bool) -> String {

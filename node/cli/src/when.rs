@@ -28,6 +28,14 @@ pub(crate) fn parse_since(text: &str) -> Result<i64, &'static str> {
     parse_time_at(text, &Local::now())
 }
 
+/// Parses the time at which a message was written. Without a zone, it is in UTC. Returns microseconds since the Unix epoch.
+pub(crate) fn parse_recorded_time(text: &str) -> Option<i64> {
+    // A time such as `14:38` or `yesterday` depends on when it is read.
+    let [time, again] =
+        [0, 86_400].map(|seconds| parse_time_at(text, &DateTime::from_timestamp(seconds, 0)?).ok());
+    time.filter(|_| time == again)
+}
+
 /// Parses a time span such as `10m`. Without a unit, the number is in seconds.
 pub(crate) fn time_span(text: &str) -> Result<Duration, &'static str> {
     quantity::time_span_or_seconds(text).ok_or("expected a time span such as 500ms, 1.5s, 5m, 1h30m or 1d")

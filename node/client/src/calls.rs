@@ -9,10 +9,10 @@ use std::{
 use tokio::time::{Instant, sleep_until, timeout_at};
 use wiber_protocol::{
     chat::{
-        calls::{Call, Changes, Declined, NewMessage, Reply},
+        calls::{Call, Declined, NewMessage, Reply},
         conversation::people_of,
         people::NewsPosition,
-        requests::{Action, Amendment, Cause, Failure, Request, Response},
+        requests::{Action, Amendment, Cause, Failure, LabelledChanges, Request, Response},
     },
     line::LineError,
     record::LARGEST_BODY_BYTES,
@@ -179,26 +179,26 @@ impl Client {
         &self,
         cursor: &mut NewsCursor,
         wants_rows: impl Fn() -> bool,
-    ) -> Result<Changes, CallError> {
+    ) -> Result<LabelledChanges, CallError> {
         cursor.detour.take_if(|(_, until)| *until <= Instant::now());
         let first = cursor.detour.map(|(node, _)| node);
         let ask = async |after, with_rows| {
             let until = Instant::now() + self.inner.options.read_timeout;
-            match self
+            let (response, cluster) = self
                 .inner
                 .call(Call::News { after, with_rows }.into(), first, until, &mut 0)
-                .await?
-            {
-                (Response::Reply(Reply::News(changes)), cluster) => Ok((changes, cluster)),
-                _ => Err(CallError::from(wrong_reply())),
-            }
+                .await?;
+            let changes = LabelledChanges::from_response(response).ok_or_else(wrong_reply)?;
+            Ok::<_, CallError>((changes, cluster))
         };
         let (after, with_rows) = (cursor.place.as_ref().map(|(at, _)| *at), wants_rows());
         // Do not stay on a detour that fails.
         let (mut changes, mut cluster) = ask(after, with_rows)
             .await
             .inspect_err(|_| cursor.detour = None)?;
-        if !with_rows && (!changes.news.is_empty() || !changes.events.is_empty()) && wants_rows() {
+        let is_empty =
+            changes.news.is_empty() && changes.events.is_empty() && changes.labels.events.is_empty();
+        if !with_rows && !is_empty && wants_rows() {
             (changes, cluster) = ask(after, true).await?;
         }
         if cursor.place.as_ref().is_some_and(|(_, known)| *known != cluster) {

@@ -48,6 +48,7 @@ mod call_compat;
 mod call_link;
 #[doc(hidden)]
 pub mod calls;
+mod chats;
 mod connect;
 mod connection_error;
 mod conversations;
@@ -111,10 +112,14 @@ pub use wiber_protocol::{
         calls::Declined,
         conversation::{Conversation, ConversationPage, LastMessage},
         data::Data,
+        export::ExportPage,
+        labels::{Json, SettingsChange},
         list_lines::ConversationQuery,
         message::{Message as ChatMessage, MessagePage, Reaction},
-        requests::{Amendment, MessagesQuery, Stored, Window},
-        rooms::{Grant, History, ListedRoom, Participant, ParticipantPage, Right, RightSet, RoomPage},
+        requests::{Amendment, MessagesQuery, Report, Reported, Stored, Window},
+        rooms::{
+            BlockPage, Grant, History, ListedRoom, Participant, ParticipantPage, Right, RightSet, RoomPage,
+        },
     },
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},
     job::{

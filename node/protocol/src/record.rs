@@ -32,6 +32,7 @@ pub use self::extras::{Delay, Extras, MAX_KEY_BYTES, Origin};
 use self::form::{NameTable, put_record, read_record, read_with_sender};
 pub use self::skim::{Head, Skimmed, Undecoded};
 use crate::{
+    chat::update::ChatRole,
     codec::{DecodeError, Reader, put_bytes, put_varint},
     group_op::{GroupAction, GroupOp},
     revocation::{REVOCATIONS_FORMAT, Sender},
@@ -141,6 +142,9 @@ impl Record {
             (_, Some(Imported::Message { age_ms })) => self
                 .corrected_us
                 .saturating_add_unsigned(age_ms.saturating_mul(1_000)),
+            _ if let Some(&ChatRole::Imported { arrived_us, .. }) = self.extras().chat_role.as_deref() => {
+                arrived_us
+            }
             _ => self.corrected_us,
         }
     }

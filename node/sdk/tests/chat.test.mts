@@ -246,6 +246,29 @@ describe("a chat", { skip: isOlder }, () => {
     );
   });
 
+  test("a room has data, and a person has settings, blocks and reports", async () => {
+    assert.equal(await chat.setRoomData("named", { title: "Named" }), true);
+    assert.deepEqual(await chat.roomData("named"), { title: "Named" });
+    for (const person of ["ivy", "joe"]) await chat.addParticipant("named", person);
+    await chat.send("named", "joe", "hi");
+    assert.equal(await chat.unreadTotal("ivy"), 1);
+    assert.equal(await chat.setChat("named", "ivy", { muted: true, own: 0 }), true);
+    const row = await chat.conversation("named", "ivy");
+    assert.deepEqual([row?.data, row?.muted, row?.hidden, row?.own], [{ title: "Named" }, true, undefined, 0]);
+    assert.equal(await chat.unreadTotal("ivy"), 0);
+
+    for (const other of ["joe", "k l", "mo"]) await chat.block("ivy", other);
+    assert.deepEqual(await chat.blocks("ivy", { after: "k l" }), { items: ["mo"], nextAfter: null });
+    await new Queue("reports").declare();
+    for (const isNew of [true, false])
+      assert.equal(await chat.report("named", 1, "ivy", "rude", { queue: "reports" }), isNew);
+    const { items } = await chat.export({ user: "joe" });
+    assert.deepEqual(
+      items.map((line) => line.type),
+      ["room", "participant", "participant", "message"],
+    );
+  });
+
   test("a wrong argument is refused before it becomes a command", async () => {
     const wrong = "1\nPING" as never;
     for (const call of [

@@ -83,3 +83,14 @@ def new_queue(shared_node: Nodes, monkeypatch: pytest.MonkeyPatch) -> Iterator[s
     monkeypatch.setenv("WIBER_ADDR", shared_node.addresses)
     monkeypatch.setenv("QUEUE", name := f"q{os.urandom(6).hex()}")
     yield name
+
+
+@pytest.fixture
+def own_node(tmp_path: Path) -> Iterator[Nodes]:
+    """One running node that no other test uses."""
+    node = Nodes(tmp_path / "own", 1)
+    try:
+        node.start()
+        yield node
+    finally:
+        node.end()

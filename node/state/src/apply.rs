@@ -107,6 +107,7 @@ impl State {
         applied.news = std::mem::take(&mut self.streams.news);
         applied.markers = std::mem::take(&mut self.moved_markers);
         applied.rooms = std::mem::take(&mut self.room_events);
+        applied.labels = std::mem::take(&mut self.label_events);
         applied.queues = std::mem::take(&mut self.consumers.new_queues);
         self.add_batch_size(entry_bytes, batch);
         applied
@@ -274,6 +275,7 @@ impl State {
             _ if self.disturbs_restore(record) => PublishOutcome::TopicBusy,
             _ if self.misuses_room(record) => PublishOutcome::Chat(ChatOutcome::Refused(ChatRefusal::IsRoom)),
             Command::Chat(change) => self.apply_chat_change(record, change),
+            Command::Update(update) => self.apply_chat_update(record, update),
             Command::Restore(restored) => self.apply_restored(origin, record, restored),
             Command::Stream(op) => self.change_stream(origin.log_index, record, op, deliveries),
             Command::Topic(op) => self.change_topic(origin.log_index, record, op),
@@ -386,6 +388,9 @@ impl State {
     fn check_and_accept(&mut self, origin: Origin, record: &Record) -> PublishOutcome {
         if let Some(imported) = record.extras().imported() {
             return self.import_record(record, imported);
+        }
+        if record.extras().is_of_chat_import() {
+            return self.import_chat_record(record);
         }
         if !self.streams.complete_task(record, &self.topics) {
             return PublishOutcome::NotDelayed;

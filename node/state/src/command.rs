@@ -3,7 +3,10 @@
 //! Messages and changes are both stored as a [`Record`]. The kind is determined by which optional fields are set.
 
 use wiber_protocol::{
-    chat::op::{ChatChange, ChatOp},
+    chat::{
+        op::{ChatChange, ChatOp},
+        update::ChatUpdate,
+    },
     group_op::{GroupAction, GroupOp},
     job::Steering,
     job_op::{JobOp, SignalOp, StepOp},
@@ -55,6 +58,8 @@ pub enum Command<'a> {
     Mark(&'a ChatOp),
     /// A change of a room, a block, or the position of a queue that announces messages.
     Chat(&'a ChatChange),
+    /// A change of a room's data or of a person's settings, or a step of an import.
+    Update(&'a ChatUpdate),
 }
 
 impl<'a> Command<'a> {
@@ -80,6 +85,7 @@ impl<'a> Command<'a> {
                 Self::Mark(op)
             }
             _ if let Some(ChatOp::Change(change)) = extras.chat_op.as_deref() => Self::Chat(change),
+            _ if let Some(update) = &extras.chat_update => Self::Update(update),
             _ if extras.releases.is_some() => Self::Release,
             _ => match extras.job_op.as_deref() {
                 Some(JobOp::Note { queue, .. }) => Self::Note { queue },

@@ -54,7 +54,7 @@ mod weight;
 use std::sync::Arc;
 
 use wiber_protocol::{
-    chat::{people::News, rooms::RoomEvent},
+    chat::{labels::LabelEvent, people::News, rooms::RoomEvent},
     codec::DecodeError,
     entry::{Cut, Entry, EntryKind},
     ids::LogId,
@@ -67,7 +67,11 @@ use wiber_protocol::{
 
 pub use ages::{RetentionStep, RetentionSteps};
 pub use apply::{HEADER_PURGE_JOBS, MAX_WILDCARD_KEYS, fingerprint};
-pub use chat::{app_queues::AppQueues, people::ConversationIndex, rooms::Rooms};
+pub use chat::{
+    app_queues::AppQueues,
+    people::ConversationIndex,
+    rooms::{ImportPhase, Rooms},
+};
 pub use checkpoint::Checkpoint;
 pub use chunks::{ChunkPlace, Chunks};
 pub use command::Command;
@@ -161,6 +165,7 @@ pub struct Applied {
     /// The read markers that people have moved.
     pub markers: Vec<News>,
     pub rooms: Vec<RoomEvent>,
+    pub labels: Vec<LabelEvent>,
     /// The conversations and rooms that have lost records, with their newest offsets.
     pub shrunk_chats: Vec<(Arc<str>, u64)>,
     /// The topics that have become queues.
@@ -202,6 +207,7 @@ pub struct State {
     /// These collect [`Applied::markers`] and [`Applied::rooms`] during an entry.
     moved_markers: Vec<News>,
     room_events: Vec<RoomEvent>,
+    label_events: Vec<LabelEvent>,
 }
 
 impl State {
@@ -294,6 +300,7 @@ impl State {
         }
         self.continue_entry();
         applied.shrunk_chats = self.take_shrunk_chats();
+        self.note_emptied_chats();
         applied
     }
 

@@ -314,6 +314,12 @@ mutants! {
     HiddenAmendmentShown,
     /// A count of unread messages is an estimate where the state's ranges cannot tell.
     UnreadEstimated,
+    /// A person's settings for a chat are not saved with the index.
+    SettingsNotSaved,
+    /// A queue with events gets no job when a chat is purged or deleted.
+    EmptiedUntold,
+    /// Only the newest of the messages that one notice erases gets its job.
+    ErasureUntold,
     /// A late repeat of an erased message is stored, because the search finds neither the message nor a notice of it.
     RepeatRevivesErased,
     /// The job for a message is stored wherever its queue's position is.

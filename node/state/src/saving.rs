@@ -117,6 +117,7 @@ impl State {
             app_queues: sum.app_queues,
             moved_markers: Vec::new(),
             room_events: Vec::new(),
+            label_events: Vec::new(),
             index: Index::new(
                 segments.into_iter(),
                 checkpoint.applied.map_or(0, |at| at.index + 1),

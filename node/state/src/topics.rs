@@ -57,6 +57,8 @@ pub struct Topics {
     pub(crate) consumed: Vec<(Arc<str>, Vec<u64>)>,
     /// The topics that have lost records other than orphans and ended jobs, until the current entry reports them.
     pub(crate) shrunk: Vec<Arc<str>>,
+    /// The same for those whose first offset has moved, with the offsets that it has passed.
+    pub(crate) emptied: Vec<(Arc<str>, std::ops::Range<u64>)>,
     /// The discarded tables of purged or deleted topics, until [`Self::take_garbage`] takes them.
     garbage: Vec<RowTable>,
     pub(crate) trims: RecentTrims,

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use wiber_client::{Client, QueueChanges, WorkError, calls::CallError};
-use wiber_protocol::chat::calls::{Call, Declined, Reply};
+use wiber_protocol::chat::{
+    calls::{Call, Declined},
+    requests::{Request, Response},
+};
 
 /// The pause after some jobs were added, so that the next ones share a commit.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
@@ -16,20 +19,31 @@ const SWITCH_PAUSE: Duration = Duration::from_millis(200);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const JOBS_AT_ONCE: u64 = 512;
 
+async fn announce(client: &Client, queue: &str, limit: u64, with_events: bool) -> Result<bool, CallError> {
+    let queue = queue.to_owned();
+    let request = if with_events {
+        Request::AnnounceEvents { queue, limit }
+    } else {
+        Call::Announce { queue, limit }.into()
+    };
+    let until = Instant::now() + CALL_TIMEOUT;
+    Ok(Box::pin(client.request_chat(request, until, &mut 0, Response::changed)).await?)
+}
+
 /// Calls `tell` with the result of each attempt. After the first `Ok`, the queue has its position. Never returns.
 pub async fn announce_messages(
     client: &Client,
     queue: &str,
+    wants_events: bool,
     mut tell: impl FnMut(Result<(), CallError>) + Send,
 ) {
     let mut limit = 0;
     loop {
-        let call = Call::Announce {
-            queue: queue.to_owned(),
-            limit,
-        };
-        let mut result =
-            Box::pin(client.call(call, Instant::now() + CALL_TIMEOUT, &mut 0, Reply::changed)).await;
+        let mut result = announce(client, queue, limit, wants_events).await;
+        // Nodes of 0.5.0 have no events, but their messages must get jobs.
+        if wants_events && result == Err(CallError::OldNodes) {
+            result = announce(client, queue, limit, false).await;
+        }
         if result == Err(CallError::Declined(Declined::NoQueue)) {
             match Box::pin(client.declare_queue(queue, QueueChanges::default())).await {
                 Ok(_) => continue,

@@ -22,6 +22,10 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 const COUNT_TIMEOUT: Duration = Duration::from_millis(1_500);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly every event is a page, and none is stored"
+)]
 pub enum NewsEvent {
     Page(NewsPage),
     /// A request has failed, and is repeated.

@@ -3,6 +3,7 @@
 //! The gateway keeps the rows of the users who follow their news. It loads them once, and the events keep them current.
 
 mod counting;
+mod labels;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,6 +12,7 @@ use std::{
 
 use wiber_protocol::chat::{
     conversation::Conversation,
+    labels::Settings,
     people::{News, NewsKind},
     requests::UnreadQuery,
     rooms::{Participation, Right, RoomChange, RoomEvent, RoomSummary},
@@ -31,7 +33,23 @@ pub struct RoomNews {
     pub row: Option<Conversation>,
 }
 
-/// The rows of the followers in their rooms.
+impl RoomNews {
+    fn changed(channel: &str, offset: u64, row: Option<Conversation>) -> Self {
+        let news = News {
+            kind: NewsKind::Changed,
+            channel: channel.to_owned(),
+            offset,
+            user: None,
+        };
+        Self {
+            news,
+            is_quiet: false,
+            row,
+        }
+    }
+}
+
+/// The rows of the followers in their rooms, and their settings.
 #[derive(Default)]
 pub struct RoomRows {
     /// The rooms in which each follower has a row. While the rows load, also those in which an event has removed the row.
@@ -48,6 +66,8 @@ struct Row {
 #[derive(Default)]
 struct Follower {
     rooms: BTreeSet<Arc<str>>,
+    /// By conversation or room. While the rows load, also the default settings that an event has brought.
+    settings: BTreeMap<Arc<str>, Settings>,
     is_loaded: bool,
 }
 
@@ -83,6 +103,9 @@ impl RoomRows {
         }
         if let Some(follower) = self.followers.get_mut(person).filter(|_| is_last_page) {
             follower.is_loaded = true;
+            follower
+                .settings
+                .retain(|_, settings| *settings != Settings::default());
             (follower.rooms)
                 .retain(|room| self.rooms.get(room).is_some_and(|rows| rows.contains_key(person)));
         }
@@ -210,6 +233,7 @@ impl RoomRows {
 
     /// Takes a page of news, and calls `tell` with each follower and what they must learn.
     pub fn apply(&mut self, page: &NewsPage, mut tell: impl FnMut(&str, RoomNews)) {
+        self.change_settings(page);
         // Change all rows first. A summary has the page's newest message, which a removed person must not see.
         let mut newest = BTreeMap::new();
         for event in &page.events {
@@ -226,6 +250,13 @@ impl RoomRows {
         }
         let mut shrunk = page.shrunk();
         self.count(page, &shrunk);
+        let mut tell = |person: &str, mut news: RoomNews| {
+            if let Some(row) = &mut news.row {
+                self.label(page, person, row);
+            }
+            tell(person, news);
+        };
+        let mut changed_rooms = labels::changed_for_all(page);
         let summary_of = |name: &str| {
             let at = page.rooms.binary_search_by_key(&name, |room| &room.topic);
             at.ok().map(|at| &page.rooms[at])
@@ -244,25 +275,17 @@ impl RoomRows {
                 shrunk.remove(&*event.topic);
             }
         }
-        for room in shrunk.into_keys().filter_map(summary_of) {
+        changed_rooms.extend(shrunk.into_keys());
+        for room in changed_rooms.into_iter().filter_map(summary_of) {
             let rows = self.rooms.get(&room.topic).into_iter().flatten();
             for (person, row) in rows.filter(|(_, row)| row.is_listed()) {
-                let news = News {
-                    kind: NewsKind::Changed,
-                    channel: room.topic.to_string(),
-                    offset: room.high_watermark,
-                    user: None,
-                };
                 tell(
                     person,
-                    RoomNews {
-                        news,
-                        is_quiet: false,
-                        row: row.in_list(room),
-                    },
+                    RoomNews::changed(&room.topic, room.high_watermark, row.in_list(room)),
                 );
             }
         }
+        self.tell_of_labels(page, &mut tell);
     }
 
     fn tell_of(
@@ -324,6 +347,7 @@ impl RoomRows {
 mod tests {
     use wiber_protocol::chat::{
         calls::Changes,
+        requests::LabelledChanges,
         rooms::{Grant, Tally},
     };
 
@@ -388,14 +412,17 @@ mod tests {
             ..Changes::default()
         };
         let mut told = Vec::new();
-        rows.apply(&page.into(), |person, RoomNews { news, row, .. }| {
-            told.push(format!(
-                "{person} {:?} {} {:?}",
-                news.kind,
-                news.offset,
-                row.map(|row| row.unread)
-            ));
-        });
+        rows.apply(
+            &LabelledChanges::from(page).into(),
+            |person, RoomNews { news, row, .. }| {
+                told.push(format!(
+                    "{person} {:?} {} {:?}",
+                    news.kind,
+                    news.offset,
+                    row.map(|row| row.unread)
+                ));
+            },
+        );
         let expected = [
             "stays Message 1 Some(2)",
             "leaves Left 1 None",

@@ -63,6 +63,13 @@ impl DailyUsage {
         Ok(())
     }
 
+    /// Charges what has turned out to be stored beyond an earlier charge, even above the budget.
+    pub(crate) fn overdraw(&mut self, user: &str, bytes: u64) {
+        if let Some(day) = self.0.get_mut(user) {
+            day.bytes += bytes;
+        }
+    }
+
     /// Takes back the charge for a message that never reached the log.
     pub(crate) fn refund(&mut self, user: &str, bytes: u64) {
         if let Some(day) = self.0.get_mut(user) {

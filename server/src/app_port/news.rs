@@ -8,6 +8,7 @@ use wiber_protocol::chat::{
     calls::Changes,
     conversation::{Conversation, people_of, sorted_topic},
     data::Data,
+    labels::Json,
     people::{News, NewsKind},
     rooms::{PERSONAL_PREFIX, Right, RightSet, RoomChange},
 };
@@ -18,6 +19,10 @@ use super::{
 };
 
 #[derive(Serialize)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "they are independent keys of its JSON"
+)]
 pub(super) struct Row<'a> {
     channel: &'a str,
     with: Option<&'a str>,
@@ -34,6 +39,14 @@ pub(super) struct Row<'a> {
     allow: Option<RightSet>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     blocked: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data: Option<&'a Json>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    muted: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    hidden: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    own: Option<&'a Json>,
 }
 
 #[derive(Serialize)]
@@ -78,6 +91,10 @@ impl<'a> Row<'a> {
             participants: row.participants,
             allow: row.allow,
             blocked: row.blocked,
+            data: row.data.as_ref(),
+            muted: row.muted,
+            hidden: row.hidden,
+            own: row.own.as_ref(),
         })
     }
 }
@@ -86,7 +103,7 @@ impl<'a> Row<'a> {
 pub(super) struct PersonalNews {
     news: News,
     is_quiet: bool,
-    row: Option<Conversation>,
+    pub row: Option<Conversation>,
 }
 
 impl From<RoomNews> for PersonalNews {
@@ -172,7 +189,9 @@ impl PersonalNews {
         let data = last
             .and_then(|last| last.data.as_ref())
             .map_or(0, |data| data.as_bytes().len());
-        size_of::<Self>() + 2 * self.news.channel.len() + text + data
+        let labels = self.row.iter().flat_map(|row| [&row.data, &row.own]).flatten();
+        let labels: usize = labels.map(|json| json.as_str().len()).sum();
+        size_of::<Self>() + 2 * self.news.channel.len() + text + data + labels
     }
 
     /// Returns `None` if the user may not subscribe to the conversation.

@@ -69,6 +69,11 @@ impl Refusal {
         Cause::Unavailable,
         "the cluster has reached a limit: try again later",
     );
+    pub(super) const CHECK_FAILED: Self = Self::new(
+        100,
+        Cause::CheckFailed,
+        "the application cannot check this now: try again later",
+    );
     /// Not the code 109, after which an SDK would fetch a new token that is just as early.
     pub(super) const EARLY_TOKEN: Self = Self::new(
         100,
@@ -165,6 +170,14 @@ impl Refusal {
             code,
             cause: Some(cause),
             text: format!("{kind}: {detail}").into(),
+        }
+    }
+
+    pub(super) fn by_check(reason: String) -> Self {
+        Self {
+            code: 403,
+            cause: Some(Cause::Check),
+            text: reason.into(),
         }
     }
 

@@ -13,7 +13,7 @@ use wiber_protocol::chat::{
 };
 
 /// The calls that a user may make only if the token's claim `calls` names them.
-pub(super) const GUARDED_CALLS: [&str; 7] = [
+pub(super) const GUARDED_CALLS: [&str; 10] = [
     "participants",
     "leave",
     "block",
@@ -21,6 +21,9 @@ pub(super) const GUARDED_CALLS: [&str; 7] = [
     "delete",
     "edit",
     "react",
+    "set",
+    "blocks",
+    "report",
 ];
 
 /// One item of the list `caps` in a user's JWT: some channels, and what the user may do in them.

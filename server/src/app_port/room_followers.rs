@@ -8,7 +8,9 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use wiber_feeds::{NewsPage, RoomNews, RoomRows};
-use wiber_protocol::chat::{requests::UnreadQuery, rooms::Participation};
+use wiber_protocol::chat::{labels::PersonalRows, requests::UnreadQuery};
+
+use super::news::{PersonalNews, tell_of_conversations};
 
 #[derive(Clone, Default)]
 pub(super) struct RoomFollowers(Arc<Mutex<Followers>>);
@@ -52,9 +54,28 @@ impl RoomFollowers {
         self.0.lock().rows.uncounted(page)
     }
 
-    /// Calls `tell` with each user's news of rooms.
+    /// Calls `tell` with each user's news of rooms and of labels.
     pub(super) fn apply(&self, page: &NewsPage, tell: impl FnMut(&str, RoomNews)) {
         self.0.lock().rows.apply(page, tell);
+    }
+
+    /// Calls `tell` with each user whose conversation has changed, and a function that makes their news. Call this after
+    /// [`Self::apply`].
+    pub(super) fn tell_of_conversations(
+        &self,
+        page: &NewsPage,
+        mut tell: impl FnMut(&str, &dyn Fn() -> PersonalNews),
+    ) {
+        let all = self.0.lock();
+        tell_of_conversations(page, |user, news| {
+            tell(user, &|| {
+                let mut news = news();
+                if let Some(row) = &mut news.row {
+                    all.rows.label(page, user, row);
+                }
+                news
+            });
+        });
     }
 }
 
@@ -65,10 +86,11 @@ impl RoomFollower {
             .is_some_and(|listed| std::ptr::eq(listed.as_ptr(), self))
     }
 
-    pub(super) fn load(&self, rows: Vec<(Arc<str>, Participation)>, is_last_page: bool) {
+    pub(super) fn load(&self, rows: PersonalRows, is_last_page: bool) {
         let mut all = self.all.0.lock();
         if self.is_listed(&all) {
-            all.rows.load(&self.name, rows, is_last_page);
+            all.rows.load_settings(&self.name, rows.settings);
+            all.rows.load(&self.name, rows.participations, is_last_page);
         }
     }
 }

@@ -19,7 +19,7 @@ use wiber_protocol::chat::{calls::Changes, data::Data, rooms::Access};
 use super::{
     limits::{Account, Limits},
     mailbox::{Mailbox, MailboxItem},
-    news::{PersonalNews, tell_of_conversations},
+    news::PersonalNews,
     refusal::Refusal,
     rights::PERSONAL_PREFIX,
     store::Store,
@@ -237,10 +237,12 @@ impl Roster {
                     store.room_followers.forget_all();
                 }
                 self.change_access(page);
-                tell_of_conversations(page, |user, news| self.tell(user, news));
                 store
                     .room_followers
                     .apply(page, |user, news| self.tell(user, || news.into()));
+                store
+                    .room_followers
+                    .tell_of_conversations(page, |user, news| self.tell(user, news));
             }
             Event::Stale => {
                 let sockets = self.sockets.lock();

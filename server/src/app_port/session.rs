@@ -18,6 +18,7 @@ use wiber_protocol::chat::calls::Start;
 
 use self::{sdk::Sdk, subscribing::Subscription};
 use super::{
+    check::Turn,
     mailbox::Mailbox,
     port::Port,
     publication::{data_from_client, stored_publication},
@@ -76,16 +77,19 @@ impl Session {
     }
 
     /// Runs a command, and leaves its outcome in the mailbox.
-    pub(super) async fn execute(self: Arc<Self>, id: u32, request: Request, arrived: Instant) {
+    pub(super) async fn execute(self: Arc<Self>, id: u32, request: Request, arrived: Instant, turn: Turn) {
         let done = match (self.login.get(), request) {
             (_, Request::Connect(connect)) => Box::pin(self.connect(id, connect))
                 .await
                 .map_err(Refusal::for_connection),
-            (Some((user, seat, _)), request) => self.serve_request(user, seat, id, request, arrived).await,
+            (Some((user, seat, _)), request) => {
+                self.serve_request(user, seat, id, request, arrived, &turn).await
+            }
             // Some SDKs subscribe without waiting for the answer to `connect`, and Swift's even before it sends one. Keep
             // the socket open: if it closed after an expired token, an SDK would not fetch a new one.
             (None, _) => Err(Refusal::NOT_CONNECTED),
         };
+        turn.wait().await;
         match done {
             Ok(()) => {}
             Err(refusal) if refusal.closes_socket() => self.mailbox.close(refusal),
@@ -108,6 +112,7 @@ impl Session {
         id: u32,
         request: Request,
         arrived: Instant,
+        turn: &Turn,
     ) -> Result<(), Refusal> {
         let store = &self.port.store;
         let answer = match request {
@@ -143,6 +148,7 @@ impl Session {
                     &publish.channel,
                     SendOptions::default(),
                     &data_from_client(self.mailbox.codec, &publish.data)?,
+                    turn,
                 )
                 .await?;
                 Answer::Publish(Empty {})
@@ -166,7 +172,7 @@ impl Session {
             }
             Request::History(history) => Answer::History(self.history(user, history).await?),
             Request::Rpc(call) => Answer::Rpc(RpcResult {
-                data: self.call(user, &call).await?,
+                data: self.call(user, &call, turn).await?,
             }),
             Request::Ping => Answer::Ping(Empty {}),
             Request::Send => return Err(Refusal::not_available("use the call `send` of `rpc`")),

@@ -23,6 +23,7 @@ use wiber_client::Meter as _;
 
 use self::{commands::Commands, inbox::Inbox, order::Scope, window::Window};
 use super::{
+    check::{StoringOrder, Turn},
     limits::WaitingRateLimit,
     refusal::Refusal,
     session::Session,
@@ -64,6 +65,7 @@ pub(super) struct UserSocket {
     input: Input,
     inbox: Inbox,
     commands: Commands,
+    storing_order: StoringOrder,
     window: Window,
     /// Set while the window is full. Each pong begins a new wait.
     pong_wait: Option<PongWait>,
@@ -84,6 +86,7 @@ impl UserSocket {
             free_inputs: UNAUTHENTICATED_FREE_INPUTS,
             input: Input::Open,
             commands: Commands::default(),
+            storing_order: StoringOrder::default(),
             window: Window::new(Instant::now()),
             pong_wait: None,
             unanswered_since: None,
@@ -296,11 +299,16 @@ impl UserSocket {
                 self.handle_pong();
             }
             (0, Some(Request::Send)) => {}
-            (id @ 1.., Some(request)) => self.commands.push(
-                Scope::of(&request, is_near_limit),
-                bytes,
-                Box::pin(self.session.clone().execute(id, request, Instant::now())),
-            ),
+            (id @ 1.., Some(request)) => {
+                let scope = Scope::of(&request, is_near_limit);
+                let checked = scope
+                    .checked()
+                    .filter(|_| self.session.port.store.policy.check.is_some());
+                let turn = checked.map_or_else(Turn::default, |_| self.storing_order.next());
+                let work = self.session.clone().execute(id, request, Instant::now(), turn);
+                self.commands
+                    .push(checked.unwrap_or(scope), bytes, Box::pin(work));
+            }
             _ => return Err(Refusal::BAD_FRAME),
         }
         self.charge_input(0);

@@ -1,9 +1,11 @@
 //! The app port's only access to the cluster. **Each method takes the user**, and first checks that user's limits and
 //! rights.
 
+mod checking;
 mod headroom;
 mod health;
 mod reading;
+mod reporting;
 mod rooms;
 mod writing;
 
@@ -33,8 +35,8 @@ pub(super) use self::{
     writing::SendOptions,
 };
 use super::{
-    limits::RefusingRateLimit, refusal::Refusal, rights::Right, room_followers::RoomFollowers, user::User,
-    warnings::tell_of_refused_token,
+    check::Check, limits::RefusingRateLimit, refusal::Refusal, rights::Right, room_followers::RoomFollowers,
+    user::User, warnings::tell_of_refused_token,
 };
 use crate::{
     app_figures::{AppFigures, Cause},
@@ -64,6 +66,14 @@ pub(super) struct Channel<'a> {
     pub is_plain: bool,
 }
 
+/// What the operator has chosen for the users' requests.
+pub(super) struct Policy {
+    pub recovery_needs_history: bool,
+    pub check: Option<Check>,
+    /// The queue for reports.
+    pub reports: Option<String>,
+}
+
 pub(super) struct Store {
     messages: Messages,
     client: Client,
@@ -73,7 +83,7 @@ pub(super) struct Store {
     cluster: Cluster,
     figures: Arc<AppFigures>,
     failures: Mutex<Failures>,
-    recovery_needs_history: bool,
+    pub policy: Policy,
     /// The places of running reads and of running changes.
     places: [Semaphore; 2],
     pub room_followers: RoomFollowers,
@@ -87,7 +97,7 @@ impl Store {
         (people, app_queue): (Arc<People>, AppQueueBegun),
         cluster: Cluster,
         figures: Arc<AppFigures>,
-        recovery_needs_history: bool,
+        policy: Policy,
     ) -> Self {
         Self {
             messages,
@@ -96,7 +106,7 @@ impl Store {
             app_queue,
             cluster,
             figures,
-            recovery_needs_history,
+            policy,
             failures: Mutex::default(),
             places: [MAX_RUNNING_CALLS; 2].map(Semaphore::new),
             headroom: Mutex::default(),
@@ -265,7 +275,7 @@ impl Store {
             Declined::Denied | Declined::ForeignMessage | Declined::NotARoom | Declined::DeleteDenied => {
                 Refusal::DENIED
             }
-            Declined::NoSuchMessage => Refusal::bad_request(&cause.to_string()),
+            Declined::NoSuchMessage | Declined::NoSuchChat => Refusal::bad_request(&cause.to_string()),
             Declined::Refused(ChatRefusal::TooManyRows) => {
                 self.log_and_refuse(&cause, Refusal::CLUSTER_LIMIT)
             }
@@ -278,7 +288,9 @@ impl Store {
                 Cause::Reads,
                 "looking for earlier copies has used up a user's reads",
             ),
-            Declined::NeedsFormat | Declined::NeedsAmendments => Refusal::not_available(&cause.to_string()),
+            Declined::NeedsFormat | Declined::NeedsAmendments | Declined::NeedsUpdates => {
+                Refusal::not_available(&cause.to_string())
+            }
             Declined::Overloaded => self.log_and_refuse(&cause, Refusal::OVERLOADED),
             _ => self.log_and_refuse(&cause, Refusal::UNAVAILABLE),
         }

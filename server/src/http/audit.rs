@@ -27,6 +27,7 @@ use crate::openapi::Route;
 const UNAUDITED_PATHS: &[&str] = &[
     "/api/batch",
     "/api/chat/react",
+    "/api/chat/set",
     "/api/conversations/messages",
     "/api/conversations/read",
     "/api/events/{pattern}/ticket",
@@ -69,9 +70,13 @@ const UNAUDITED_PATHS: &[&str] = &[
     "/login",
     "/logout",
 ];
-/// The suffixes of the paths whose argument `id` is a job's id. That id is part of a message, so audit lines must not
-/// show it.
-const JOB_PATH_SUFFIXES: [&str; 4] = [
+/// This read is audited, because it can return all messages of all users.
+const EXPORT_PATH: &str = "/api/chat/export";
+/// The suffixes of the paths whose arguments are part of a job, such as its id or a report's reason. Their audit lines
+/// show only the queue.
+const JOB_PATH_SUFFIXES: [&str; 6] = [
+    "/api/chat/report",
+    "/api/fn/report_message",
     "/job/cancel",
     "/job/retry",
     "/api/fn/cancel_job",
@@ -95,7 +100,9 @@ impl AuditConfig {
         let changes = |route: &&Route| {
             let (method, path) =
                 (route.rest.as_ref()).map_or((&route.method, &route.path), |rest| (&rest.0, &rest.1));
-            !(method.is_safe() || method == Method::POST && UNAUDITED_PATHS.contains(&path.as_str()))
+            let is_routine =
+                method.is_safe() || method == Method::POST && UNAUDITED_PATHS.contains(&path.as_str());
+            !is_routine || path == EXPORT_PATH
         };
         let routes = all.iter().filter(changes);
         let routes = routes

@@ -35,7 +35,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .for_look("GET /api/conversations", list)
         .summary("list_conversations", "List a person's conversations and rooms")
         .details(
-            "Newest first. Without a majority, returns what one node has. The role `look` gets no `last`.",
+            "Newest first. Without a majority, returns what one node has. The role `look` gets no `last`, `data` and `own`.",
         )
         .for_publish("POST /api/conversations/messages", send)
         .summary("send_direct_message", "Send a message to a person or a room")

@@ -62,7 +62,10 @@ impl From<RoomError> for ApiError {
             RoomError::Declined(cause) => {
                 let status = match cause {
                     Declined::Denied | Declined::ForeignMessage => StatusCode::FORBIDDEN,
-                    Declined::NotARoom | Declined::NoSuchMessage => StatusCode::NOT_FOUND,
+                    Declined::NotARoom | Declined::NoSuchMessage | Declined::NoSuchChat => {
+                        StatusCode::NOT_FOUND
+                    }
+                    Declined::BadCursor => StatusCode::BAD_REQUEST,
                     Declined::NeedsFormat => StatusCode::SERVICE_UNAVAILABLE,
                     _ => StatusCode::CONFLICT,
                 };
@@ -165,12 +168,12 @@ async fn add(
 }
 
 #[derive(Serialize, JsonSchema)]
-struct ChatChanged {
+pub(super) struct ChatChanged {
     /// False if there was nothing to do, as after an earlier attempt.
     changed: bool,
 }
 
-fn answer(result: Result<bool, RoomError>) -> Result<Json<ChatChanged>, ApiError> {
+pub(super) fn answer(result: Result<bool, RoomError>) -> Result<Json<ChatChanged>, ApiError> {
     result
         .map(|changed| Json(ChatChanged { changed }))
         .map_err(change_error)

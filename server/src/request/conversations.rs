@@ -43,6 +43,8 @@ impl From<ConversationsQuery> for ConversationQuery {
 pub(crate) fn redact_for_role(role: UserRole, mut page: ConversationPage) -> ConversationPage {
     for conversation in &mut page.conversations {
         conversation.last.take_if(|_| role == UserRole::Look);
+        conversation.own.take_if(|_| role == UserRole::Look);
+        conversation.data.take_if(|_| role == UserRole::Look);
     }
     page
 }

@@ -9,9 +9,11 @@ use wiber_protocol::{
     chat::{
         calls::Changes,
         conversation::{MARKERS_TOPIC, marked_side, people_of},
+        labels::{LabelEvent, MAX_OWN_BYTES},
         message::Envelope,
         op::HEADER_QUIET,
         people::{News, NewsKind, REMOVALS_TOPIC},
+        requests::LabelledChanges,
         rooms::{RoomChange, RoomEvent},
     },
     record::Record,
@@ -50,6 +52,7 @@ enum Item {
     /// A topic has become a queue.
     Queue(Arc<str>),
     Room(RoomEvent),
+    Label(LabelEvent),
 }
 
 fn news_size_bytes(item: &Item) -> usize {
@@ -57,6 +60,10 @@ fn news_size_bytes(item: &Item) -> usize {
         + match item {
             Item::News(news, _) => news.channel.len() + news.user.as_ref().map_or(0, String::len),
             Item::Queue(topic) => topic.len(),
+            Item::Label(event) => {
+                let settings = event.settings.as_ref();
+                event.topic.len() + settings.map_or(0, |(person, _)| person.len() + MAX_OWN_BYTES)
+            }
             Item::Room(event) => {
                 event.topic.len()
                     + match &event.change {
@@ -90,7 +97,7 @@ fn news_of(record: &Record, outcome: PublishOutcome) -> Option<News> {
             Some(&people_of(topic)?[side]),
         ));
     }
-    people_of(&record.topic)?;
+    people_of(&record.topic).filter(|_| !record.extras().is_of_chat_import())?;
     match (outcome, &record.extras().topic_op) {
         (PublishOutcome::Published { offset, .. }, _) => {
             let sender = Envelope::from(record).person();
@@ -156,6 +163,7 @@ impl ConversationNews {
             .chain(queues)
             .chain(shrunk)
             .chain(applied.rooms.drain(..).map(Item::Room))
+            .chain(applied.labels.drain(..).map(Item::Label))
         {
             kept.push(log_index, item);
             has_changed = true;
@@ -177,13 +185,13 @@ impl ConversationNews {
 
     /// Returns a page of the conversation changes after the log index `after`. `applied` is a log index that this node
     /// has already applied.
-    pub(crate) fn page(&self, after: u64, applied: u64) -> Changes {
+    pub(crate) fn page(&self, after: u64, applied: u64) -> LabelledChanges {
         let kept = self.kept.lock();
         let floor = kept.floor.unwrap_or(applied);
-        let mut page = Changes {
+        let mut page = LabelledChanges::from(Changes {
             lost: after < floor,
             ..Changes::default()
-        };
+        });
         // If news that the reader needs was already dropped, skip ahead to the present. The reader must then reload the
         // whole conversation list anyway.
         page.next.log_index = if page.lost { applied.max(floor) } else { after };
@@ -197,6 +205,7 @@ impl ConversationNews {
                 Item::News(news, is_quiet) => page.news.push((news.clone(), *is_quiet)),
                 Item::Queue(topic) => page.queues.push(topic.clone()),
                 Item::Room(event) => page.events.push(event.clone()),
+                Item::Label(event) => page.labels.events.push(event.clone()),
             }
             page.next.log_index = *at;
         }

@@ -101,7 +101,11 @@ impl Watermarks {
                         consumers.wake_all(log_index);
                     }
                     Command::Steer(..) => touch_group(QUEUE_GROUP),
-                    Command::Schedule(_) | Command::Revoke(_) | Command::Mark(_) | Command::Chat(_) => {}
+                    Command::Schedule(_)
+                    | Command::Revoke(_)
+                    | Command::Mark(_)
+                    | Command::Chat(_)
+                    | Command::Update(_) => {}
                     Command::Publish
                     | Command::Release
                     | Command::Note { .. }

@@ -3,7 +3,7 @@
 use std::{io, ops::RangeInclusive, sync::Arc};
 
 use wiber_protocol::{
-    chat::op::ChatChange,
+    chat::{op::ChatChange, update::ChatUpdate},
     codec::DecodeError,
     entry::{Cut, Entry, EntryKind},
     log_page::{EntrySummary, LogPage, PAGE_ENTRIES, PAGE_SEGMENTS, SegmentSummary, around},
@@ -134,6 +134,8 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
                         summary.topic.take_if(|topic| topic.is_empty());
                         Some(describe_chat_change(change).to_owned())
                     }
+                    Command::Update(ChatUpdate::Import(_)) => Some("imports a chat".to_owned()),
+                    Command::Update(_) => Some("changes a chat".to_owned()),
                     Command::Note { .. } => None,
                     Command::Restore(_) => Some("restores a topic from a backup".to_owned()),
                     Command::Step(_) => Some("stores a step of a job".to_owned()),

@@ -6,8 +6,11 @@ mod compat;
 mod deleting;
 mod erasing;
 mod error;
+mod exporting;
 mod extent;
 mod hidden;
+mod importing;
+mod labels;
 mod lists;
 mod markers;
 mod messages;
@@ -15,9 +18,11 @@ mod news;
 mod reading;
 mod removals;
 mod repeats;
+mod reporting;
 mod rooms;
 mod sending;
 mod summaries;
+mod surveying;
 mod walk;
 
 use std::{sync::Arc, time::Duration};
@@ -79,6 +84,29 @@ impl Calls {
             Request::Messages(query) => Response::Messages(Box::pin(self.messages(&query, cost)).await?),
             Request::Delete(deletion) => Reply::Changed(Box::pin(self.delete(&deletion, cost)).await?).into(),
             Request::Unread(query) => Response::Unread(Box::pin(self.unread(&query, cost)).await?),
+            Request::Set(setting) => Reply::Changed(Box::pin(self.set(setting)).await?).into(),
+            Request::RoomData(room) => Response::RoomData(Box::pin(self.room_data(&room)).await?),
+            Request::SetRoomData { room, data } => {
+                Reply::Changed(Box::pin(self.set_room_data(&room, data)).await?).into()
+            }
+            Request::Blocks { person, after, limit } => {
+                Response::Blocks(Box::pin(self.blocks(&person, after.as_deref(), limit, cost)).await?)
+            }
+            Request::UnreadTotal(person) => {
+                Response::UnreadTotal(Box::pin(self.unread_total(&person, cost)).await?)
+            }
+            Request::Rows { person, after } => {
+                Response::Rows(Box::pin(self.personal_rows(&person, after.as_deref(), cost)).await?)
+            }
+            Request::Report(report) => Response::Reported(Box::pin(self.report(&report, cost)).await?),
+            Request::Recognise(request) => Response::Stored(Box::pin(self.recognise(*request, cost)).await?),
+            Request::AnnounceEvents { queue, limit } => {
+                Reply::Changed(Box::pin(self.announce_events(&queue, limit)).await?).into()
+            }
+            Request::Export { person, after } => {
+                Response::Exported(Box::pin(self.export(person.as_deref(), after.as_deref())).await?)
+            }
+            Request::Import(steps) => Response::Imported(Box::pin(self.import(steps)).await?),
             _ => return Err(WriteError::Invalid(LineError::Unknown).into()),
         })
     }
@@ -123,7 +151,9 @@ impl Calls {
                 Reply::Removal(Box::pin(self.session.last_removals(&[person])).await?.remove(0))
             }
             Call::News { after, with_rows } => {
-                Reply::News(Box::pin(self.session.changes_for_gateway(after, with_rows)).await?)
+                return Ok(Box::pin(self.session.changes_for_gateway(after, with_rows))
+                    .await?
+                    .into());
             }
             Call::Join { room, person, grant } => {
                 Reply::Joined(Box::pin(self.join(&room, &person, grant)).await?)

@@ -14,6 +14,7 @@ use wiber_protocol::{
         conversation::people_of,
         message::Event,
         op::{AmendmentCheck, ChatOp, HEADER_DELETED},
+        update::ChatRole,
     },
     event::EventKind,
     group_op::{GroupAction, GroupOp},
@@ -82,6 +83,7 @@ pub struct Message {
     job_op: Option<Box<JobOp>>,
     pub(super) chat_op: Option<Box<ChatOp>>,
     pub(super) amendment: Option<Box<AmendmentCheck>>,
+    pub(super) chat_role: Option<Box<ChatRole>>,
     body_bytes: usize,
     body: Bytes,
 }
@@ -226,6 +228,7 @@ impl Writer {
             job_op: None,
             chat_op: None,
             amendment: None,
+            chat_role: None,
             body: Bytes::new(),
         })
     }
@@ -462,6 +465,7 @@ impl Writer {
             job_op: message.job_op,
             chat_op: message.chat_op,
             amendment: message.amendment,
+            chat_role: message.chat_role,
             ..message.options.into()
         };
         self.add(&message.topic, |stamper, moment, topic| {

@@ -22,6 +22,8 @@ use crate::{
 
 /// How often the leader checks whether records must be deleted.
 const PERIOD: Duration = Duration::from_secs(1);
+/// Unless the disk is full, retention waits this long for missing locators. That covers the repair of a damaged entry.
+const LOCATOR_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Returns the index of the last log entry to delete, or `None` if there is nothing to delete. Only whole index
 /// segments are deleted.
@@ -108,6 +110,7 @@ async fn forget_deleted_topics(replica: &Replica) {
 /// While this node is the leader, appends a retention entry to the log whenever records must be deleted. Runs forever.
 pub(crate) async fn run_retention(replica: Arc<Replica>) {
     let mut has_more = false;
+    let mut unlocated_since = None;
     loop {
         if !std::mem::take(&mut has_more) {
             replica.await_period(PERIOD).await;
@@ -136,6 +139,9 @@ pub(crate) async fn run_retention(replica: Arc<Replica>) {
             has_more = true;
             continue;
         }
+        unlocated_since = (!can_split).then(|| unlocated_since.unwrap_or_else(Instant::now));
+        let is_patient = |since: Instant| since.elapsed() < LOCATOR_PATIENCE && !replica.disk_space.is_full();
+        let can_split = unlocated_since.is_none_or(is_patient);
         let cut = {
             let state = replica.state.read();
             let steps = state.upkeep.ages.kept.iter();

@@ -1,4 +1,4 @@
-//! Decides which records a shortage of memory refuses: those that add a topic, a participant or a block. They stay in
+//! Decides which records a shortage of memory refuses: those that add a topic, a participant, a block or a label. They stay in
 //! memory until somebody deletes them, and an application's users add them without bound.
 //!
 //! Keys, delayed messages, jobs and groups are accepted. Their limits bound them, and most of them leave by themselves.
@@ -9,6 +9,7 @@ use wiber_protocol::{
         conversation::MARKERS_TOPIC,
         op::{ChatChange, ChatOp},
         people::REMOVALS_TOPIC,
+        update::{ChatUpdate, ImportOp},
     },
     record::Record,
     rpc::PublishOutcome,
@@ -43,6 +44,12 @@ fn adds_lasting_memory(state: &State, record: &Record, first: &Record) -> bool {
             blocked,
             holds,
         }) => *holds && !state.rooms.blocks(blocker, blocked),
+        Command::Update(ChatUpdate::RoomData(_)) => state.rooms.data(topic).is_none(),
+        Command::Update(ChatUpdate::Set { person, .. }) => state.rooms.settings(topic, person).is_none(),
+        Command::Update(ChatUpdate::Import(ImportOp::Begin { .. })) => is_new_topic(),
+        Command::Update(ChatUpdate::Import(ImportOp::Participant(row))) => {
+            state.rooms.is_room(topic) && state.rooms.participation(topic, &row.person).is_none()
+        }
         _ => false,
     }
 }
@@ -53,6 +60,7 @@ fn may_create_topic(message: &Record) -> bool {
     let extras = message.extras();
     extras.terms().is_none()
         && extras.amendment.is_none()
+        && extras.chat_role.is_none()
         && extras.stream_message.is_none()
         && extras.schedule_op.is_none()
         && matches!(extras.chat_op.as_deref(), None | Some(ChatOp::Send { .. }))

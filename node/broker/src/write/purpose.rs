@@ -9,6 +9,7 @@ use wiber_protocol::{
     chat::{
         op::{ChatChange, ChatOp},
         people::REMOVALS_TOPIC,
+        update::ChatUpdate,
     },
     group_op::GroupAction,
     job::Steering,
@@ -93,7 +94,8 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
         Command::Revoke(revocation) if revocation.is_urgent => Some(TopicChange),
         Command::Restore(of) => (of.number == Restored::ABORT).then_some(TopicChange),
         Command::Revoke(_) => Some(Consuming),
-        Command::Mark(_) => None,
+        Command::Update(ChatUpdate::Senders { .. }) => Some(Erasing),
+        Command::Mark(_) | Command::Update(_) => None,
         Command::Release => purpose_of_releases(state),
         Command::DeadLetter { topic, .. } => in_queue(topic, Storing),
         Command::Work(op) => purpose_of_group_change(state, topic, &op.action),

@@ -6,7 +6,7 @@ use clap::Command;
 const SUBJECTS: [(&str, &str); 4] = [
     (
         "messages",
-        "pub sub history dm rooms request reply batch cancel topics groups export import token users",
+        "pub sub history dm rooms chats request reply batch cancel topics groups export import token users",
     ),
     ("jobs", "jobs work queues schedules"),
     (

@@ -24,7 +24,11 @@ use serde::Deserialize;
 use serde_json::Value;
 use wiber_client::{Client, Discard, TopicAction, TopicChange, TopicChanges, TopicError, TopicPolicy};
 use wiber_protocol::{
-    chat::{conversation::people_of, message::Event, op::HEADER_DELETED},
+    chat::{
+        conversation::people_of,
+        message::Event,
+        op::{HEADER_DELETED, HEADER_SENDER},
+    },
     config::NodeSpec,
     line::check_topic,
 };
@@ -87,6 +91,10 @@ struct Import {
     skipped: u64,
     /// How many of them are edits and reactions, which are left out.
     amendments: u64,
+    /// By line number, the offsets of the unsent records that a person has written.
+    offsets_in_chats: BTreeMap<u64, (String, u64)>,
+    /// The first chat in which a record has got another offset.
+    moved_chat: Option<String>,
     /// The records that are not sent yet, with their line numbers and their topics.
     batch: Batch,
     numbers: Vec<u64>,
@@ -163,6 +171,12 @@ async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<(
         warn(&format!(
             "left out {} edits and reactions, because an import changes the offsets that they name; the messages have their first text",
             import.amendments
+        ));
+    }
+    if let Some(chat) = &import.moved_chat {
+        warn(&format!(
+            "the messages of {chat} have got other offsets, so a record that names a message by its offset now means another one; \
+             `wiber chats export` and `wiber chats import` keep offsets"
         ));
     }
     let read = import.read - import.amendments;
@@ -266,6 +280,14 @@ impl Import {
         self.read += 1;
         if part.is_new(record)? {
             fields.remove("id");
+            let has_sender = fields
+                .get("headers")
+                .is_some_and(|headers| headers.get(HEADER_SENDER).is_some());
+            if let Some(offset) = fields.get("offset").and_then(Value::as_u64)
+                && (has_sender || people_of(&topic).is_some())
+            {
+                self.offsets_in_chats.insert(line.number, (topic.clone(), offset));
+            }
             self.batch.add(fields.into(), client.make_id())?;
             self.numbers.push(line.number);
             self.topics.insert(topic);
@@ -287,6 +309,13 @@ impl Import {
         messages.extend(topics.iter().flat_map(|topic| self.parts[topic].marks()));
         let failure = match client.send_batch(&messages, TIMEOUT).await {
             Ok(stored) => {
+                for (number, stored) in numbers.iter().zip(&stored) {
+                    if let Some((chat, offset)) = self.offsets_in_chats.remove(number)
+                        && stored.offset != Some(offset)
+                    {
+                        self.moved_chat.get_or_insert(chat);
+                    }
+                }
                 for (topic, mark) in topics.into_iter().zip(stored[numbers.len()..].iter().step_by(2)) {
                     let offset = mark
                         .offset

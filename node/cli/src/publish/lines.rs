@@ -61,7 +61,7 @@ impl Lines {
     }
 
     /// Raises the line limit to fit the largest message as JSON, where escaping can turn one byte into six.
-    pub(super) fn for_json(self) -> Self {
+    pub(crate) fn for_json(self) -> Self {
         Self {
             plain: PlainText::for_json(),
             warns_of_nul: false,
@@ -80,7 +80,7 @@ impl Lines {
     }
 
     /// The number of bytes received from the source so far.
-    pub(super) fn read_bytes(&self) -> u64 {
+    pub(crate) fn read_bytes(&self) -> u64 {
         self.read_bytes
     }
 

@@ -152,10 +152,10 @@ fn edits_and_reactions_are_shown_and_no_file_keeps_them_after_their_message() {
     fs::write(&file, export).unwrap();
     let (_, imported, warnings) = other.run(&["import", file.to_str().unwrap()]);
     assert_eq!(imported, "imported 1 of 1 records\n");
-    assert!(
-        warnings.contains("left out 2 edits and reactions") && warnings.lines().count() == 1,
-        "{warnings}"
-    );
+    let lines: Vec<_> = warnings.lines().collect();
+    assert_eq!(lines.len(), 2, "{warnings}");
+    assert!(lines[0].contains("left out 2 edits and reactions"), "{warnings}");
+    assert!(lines[1].contains("have got other offsets"), "{warnings}");
 }
 
 #[test]

@@ -224,10 +224,13 @@ fn exposing_room_faults(mutant: Mutant) -> Option<&'static [Fault]> {
         | Mutant::HiddenAmendmentShown
         | Mutant::RepeatRevivesErased
         | Mutant::AnnouncedTwice
+        | Mutant::EmptiedUntold
+        | Mutant::ErasureUntold
         | Mutant::Breaks(Invariant::Rooms) => &[Fault::Reset],
         Mutant::LeavingNotSaved
         | Mutant::DeletionNotSaved
         | Mutant::ClosedNameNotSaved
+        | Mutant::SettingsNotSaved
         | Mutant::AnnouncementSkipsMessages => &[Fault::Crash],
         _ => return None,
     })

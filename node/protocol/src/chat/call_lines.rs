@@ -1,6 +1,8 @@
 //! The calls that a backend can also make with a line: `SEND`, `ROOM`, `ROOMS`, `BLOCK`, `UNBLOCK`, `DELETE` and `ERASE`.
 //! `CALL` makes the later calls, with the name and the JSON that they have on the users' port.
 
+use serde_json::json;
+
 use crate::{
     chat::{
         calls::{Call, NewMessage, Position, Reply},
@@ -21,7 +23,9 @@ const USAGE_ROOM: LineError = LineError::Usage(
     "ROOM ADD <room> <person> [--allow <rights>] [--history all|since_joining], ROOM REMOVE <room> <person>, or \
      ROOM LIST <room> [--after <person>] [--limit <n>]",
 );
-const USAGE_CALL: LineError = LineError::Usage("CALL edit|react|messages <JSON object>");
+const USAGE_CALL: LineError = LineError::Usage(
+    "CALL edit|react|messages|set|blocks|report|room|set_room|unread_total|export <JSON object>",
+);
 const USAGE_ROOMS: LineError = LineError::Usage("ROOMS [--after <room>] [--limit <n>]");
 const USAGE_BLOCK: LineError = LineError::Usage("BLOCK <person> <other>, or UNBLOCK <person> <other>");
 const USAGE_DELETE: LineError = LineError::Usage("DELETE <topic> <offset>");
@@ -192,12 +196,17 @@ pub fn parse_request(line: &[u8]) -> Result<Request, String> {
 /// Appends the answer to `CALL`, with its line end.
 pub fn write_response(response: &Response, out: &mut Vec<u8>) {
     match response {
-        Response::Reply(reply) => write_reply(reply, out),
+        Response::Reply(reply) | Response::Labelled(_, reply) => write_reply(reply, out),
         Response::Failed(failure) => push_fmt(out, format_args!("{failure}\n")),
         Response::Stored(stored) => push_json(out, "OK result", stored),
         Response::Messages(page) => push_json(out, "OK result", page),
-        // No line asks for this.
-        Response::Unread(_) => LineError::Unknown.write(out),
+        Response::RoomData(data) => push_json(out, "OK result", &json!({"data": data})),
+        Response::Blocks(page) => push_json(out, "OK result", page),
+        Response::UnreadTotal(total) => push_json(out, "OK result", &json!({"unread_total": total})),
+        Response::Reported(reported) => push_json(out, "OK result", reported),
+        Response::Exported(page) => push_json(out, "OK result", page),
+        // No line asks for these.
+        Response::Unread(_) | Response::Rows(_) | Response::Imported(_) => LineError::Unknown.write(out),
     }
 }
 

@@ -308,10 +308,10 @@ impl Summary {
     }
 }
 
-/// Defines methods that return the value of one kind of [`Reply`], and `None` for any other kind.
+/// Defines methods that return the value of one variant, and `None` for any other kind.
 macro_rules! pickers {
-    ($($name:ident: $kind:ident($value:ty),)+) => {
-        impl Reply {
+    ($type:ident: $($name:ident: $kind:ident($value:ty),)+) => {
+        impl $type {
             $(pub fn $name(self) -> Option<$value> {
                 let Self::$kind(value) = self else { return None };
                 Some(value)
@@ -320,7 +320,9 @@ macro_rules! pickers {
     };
 }
 
-pickers! {
+pub(super) use pickers;
+
+pickers! { Reply:
     read: Read(u64),
     opened: Opened(Opened),
     history: History(HistoryPage),
@@ -459,7 +461,8 @@ wire! { Compact:
     struct ListPage { rows, next_after, unread_total }
     struct Summary { topic, high_watermark, read, unread, blocks, last }
     struct Conversation {
-        topic, with, sorted_topic, high_watermark, read, read_by_other, unread, last, room, participants, allow, blocked,
+        topic, with, sorted_topic, high_watermark, read, read_by_other, unread, last, room, participants, allow, blocked;
+        data, muted, hidden, own
     }
     struct LastMessage { offset, sender, text, at_ms, logical_time; data, encoding, edited }
     struct Changes { news, rows, events, rooms, queues, lost, has_rooms, removals, next }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use crate::{
-    chat::{data::Data, grant::RightSet},
+    chat::{data::Data, grant::RightSet, json::Json},
     line::{Consistency, LineError, decode_header},
     record::MAX_TOPIC_BYTES,
     topic_op::CONVERSATION_PREFIX,
@@ -133,6 +133,10 @@ impl ConversationPage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "they are independent keys of its JSON"
+)]
 pub struct Conversation {
     pub topic: String,
     /// The other person. Empty for a room.
@@ -163,6 +167,26 @@ pub struct Conversation {
     /// Whether the person blocks the other person.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub blocked: bool,
+    /// A room's data, such as its title.
+    #[cfg_attr(
+        not(target_arch = "wasm32"),
+        serde(default, skip_serializing_if = "Option::is_none")
+    )]
+    #[cfg_attr(target_arch = "wasm32", serde(skip))]
+    pub data: Option<Json>,
+    /// Whether the person has muted the row.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub muted: bool,
+    /// Whether the person has hidden the row since its last message. Only the backend's lists have such a row.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hidden: bool,
+    /// What the application keeps for this person and row.
+    #[cfg_attr(
+        not(target_arch = "wasm32"),
+        serde(default, skip_serializing_if = "Option::is_none")
+    )]
+    #[cfg_attr(target_arch = "wasm32", serde(skip))]
+    pub own: Option<Json>,
 }
 
 /// A conversation's newest message, or its beginning.

@@ -140,7 +140,16 @@ pub struct Reacted {
     pub on: bool,
 }
 
-wire! { Compact: struct Reacted { key, on } }
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    Edit(Data),
+    React(Reacted),
+}
+
+wire! { Compact:
+    struct Reacted { key, on }
+    enum Action { 0 => Edit(data), 1 => React(reacted) }
+}
 
 impl Reacted {
     pub fn from_body(body: &[u8]) -> Option<Self> {

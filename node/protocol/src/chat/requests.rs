@@ -1,41 +1,43 @@
 //! What a client asks in a frame of [calls](super::calls), and what a node answers.
-//!
-//! The released enums [`Call`] and [`Reply`] cannot grow, so these types extend them. A peer of 0.5.0 ignores the bytes
-//! after the form that it knows:
-//!
-//! ```text
-//! request  = (call | a later request) · version: u8
-//! response = reply · { data · edited, for each last message in it }* | a later response
-//! ```
 
+mod amendment;
 mod arguments;
+mod backend_arguments;
 mod failure;
+mod form;
+mod json;
+mod labelled;
+mod report;
 
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use serde::Serialize;
 
-pub use self::arguments::parse_arguments;
-pub use self::failure::{Cause, Failure};
+pub use self::{
+    amendment::{Action, Amendment},
+    failure::{Cause, Failure},
+    json::parse_arguments,
+    labelled::LabelledChanges,
+    report::{Report, Reported},
+};
 use crate::{
     chat::{
-        calls::{Allowance, Call, Caller, Declined, Reply},
-        conversation::{LastMessage, check_person, people_of, side_of},
-        data::Data,
-        message::{MAX_KEY_BYTES, MessagePage, Reacted},
+        calls::{Allowance, Call, Caller, Declined, Reply, pickers},
+        conversation::{check_person, people_of, side_of},
+        export::ExportPage,
+        import::{Imported, MAX_STEPS, Step, check_chat},
+        labels::{Json, Labels, PersonalRows, SettingsChange},
+        message::MessagePage,
+        rooms::{BlockPage, check_room},
     },
-    codec::{Compact, DecodeError, Reader, Wire},
-    line::{self, LineError, check_id, check_topic, words::ensure},
-    put, wire,
+    codec::Reader,
+    line::{self, LineError, check_topic, words::ensure},
+    put,
 };
 
 /// The version that follows each request. Clients of 0.5.0 send none.
 const VERSION: u8 = 1;
-/// The tags below this one belong to [`Call`] and [`Reply`].
-const FIRST_LATER_TAG: u8 = 16;
-/// Maximum length of the id of an edit or a reaction. The rest of a record's id is left for its prefix.
-const MAX_ID_BYTES: usize = 240;
 pub const DEFAULT_MESSAGES: u64 = 50;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +48,57 @@ pub enum Request {
     Messages(MessagesQuery),
     Unread(UnreadQuery),
     Delete(Deletion),
+    Set(Setting),
+    RoomData(String),
+    /// Replaces or removes a room's data, and makes the topic a room.
+    SetRoomData {
+        room: String,
+        data: Option<Json>,
+    },
+    /// Lists whom `person` blocks.
+    Blocks {
+        person: String,
+        after: Option<String>,
+        limit: u64,
+    },
+    UnreadTotal(String),
+    /// Like [`Call::Participations`], with the person's settings.
+    Rows {
+        person: String,
+        after: Option<String>,
+    },
+    Report(Report),
+    /// Answers a message, an edit or a reaction if it repeats a stored one, and denies it otherwise. Stores nothing.
+    Recognise(Box<Request>),
+    /// Like [`Call::Announce`], and turns on the jobs for all kinds of events, if the log format has them.
+    AnnounceEvents {
+        queue: String,
+        limit: u64,
+    },
+    /// Exports all chats, or what `person` can see.
+    Export {
+        person: Option<String>,
+        after: Option<String>,
+    },
+    Import(Vec<Step>),
+}
+
+/// Changes the settings of `caller` for one conversation or room.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Setting {
+    pub channel: String,
+    pub caller: Caller,
+    pub change: SettingsChange,
+}
+
+impl Caller {
+    /// Returns the person for whom the backend acts in `channel`.
+    pub fn for_backend(person: &str, channel: &str) -> Self {
+        Self {
+            person: person.to_owned(),
+            is_granted: people_of(channel).is_none() || side_of(channel, person).is_some(),
+        }
+    }
 }
 
 /// Like [`Call::Delete`], but meets nothing in another history.
@@ -56,31 +109,6 @@ pub struct Deletion {
     /// The epoch of `offset`.
     pub epoch: String,
     pub caller: Option<Caller>,
-}
-
-/// An edit of a message, or a reaction to it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Amendment {
-    pub channel: String,
-    /// The offset of the message.
-    pub offset: u64,
-    pub action: Action,
-    /// Who acts. Without a person, the backend edits anybody's message.
-    pub person: Option<String>,
-    /// Recognises a repeat, as for a message.
-    pub id: String,
-    pub seen: Option<u64>,
-    /// The epoch of `offset` and `seen`. If it is empty, any history will do.
-    pub epoch: String,
-    /// Set if the person is a user of an application.
-    pub user: Option<Allowance>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Action {
-    Edit(Data),
-    React(Reacted),
 }
 
 /// A request for a page of messages.
@@ -123,6 +151,15 @@ pub enum Response {
     Stored(Stored),
     Messages(MessagePage),
     Unread(Vec<u64>),
+    RoomData(Option<Json>),
+    Blocks(BlockPage),
+    UnreadTotal(u64),
+    Rows(PersonalRows),
+    Reported(Reported),
+    Exported(ExportPage),
+    Imported(Imported),
+    /// News that have labels. See [`LabelledChanges`].
+    Labelled(Labels, Reply),
 }
 
 /// The outcome of a message, an edit or a reaction.
@@ -176,61 +213,6 @@ impl Stored {
     }
 }
 
-impl Amendment {
-    /// Replaces the data of the message at `offset`, whoever has sent it.
-    pub fn edit(channel: &str, offset: u64, data: impl Into<Data>) -> Self {
-        Self::new(channel, offset, Action::Edit(data.into()))
-    }
-
-    /// Adds a person's reaction to the message at `offset`, or takes it back.
-    pub fn react(channel: &str, offset: u64, person: &str, key: &str, on: bool) -> Self {
-        Self {
-            person: Some(person.to_owned()),
-            ..Self::new(
-                channel,
-                offset,
-                Action::React(Reacted {
-                    key: key.to_owned(),
-                    on,
-                }),
-            )
-        }
-    }
-
-    fn new(channel: &str, offset: u64, action: Action) -> Self {
-        Self {
-            channel: channel.to_owned(),
-            offset,
-            action,
-            person: None,
-            id: String::new(),
-            seen: None,
-            epoch: String::new(),
-            user: None,
-        }
-    }
-
-    fn check(&self) -> Result<(), LineError> {
-        check_topic(&self.channel)?;
-        self.person.as_deref().map_or(Ok(()), check_person)?;
-        ensure(
-            self.id.len() <= MAX_ID_BYTES && check_id(&self.id).is_ok(),
-            LineError::Usage("`id` has 1 to 240 bytes and no white space"),
-        )?;
-        let Action::React(reacted) = &self.action else {
-            return Ok(());
-        };
-        ensure(
-            self.person.is_some(),
-            LineError::Usage("a reaction needs the `user` who reacts"),
-        )?;
-        ensure(
-            (1..=MAX_KEY_BYTES).contains(&reacted.key.len()),
-            LineError::Usage("a reaction's `key` has 1 to 64 bytes"),
-        )
-    }
-}
-
 impl MessagesQuery {
     /// Requests the newest 50 messages.
     pub fn new(channel: &str) -> Self {
@@ -246,10 +228,7 @@ impl MessagesQuery {
     /// Shows the messages as `person` sees them.
     #[must_use]
     pub fn seen_by(mut self, person: &str) -> Self {
-        self.caller = Some(Caller {
-            person: person.to_owned(),
-            is_granted: people_of(&self.channel).is_none() || side_of(&self.channel, person).is_some(),
-        });
+        self.caller = Some(Caller::for_backend(person, &self.channel));
         self
     }
 }
@@ -290,6 +269,32 @@ impl Request {
                 (query.caller.as_ref()).map_or(Ok(()), |caller| check_person(&caller.person))
             }
             Self::Unread(query) => check_topic(&query.room),
+            Self::Set(setting) => {
+                check_topic(&setting.channel)?;
+                check_person(&setting.caller.person)?;
+                setting.change.check()
+            }
+            Self::RoomData(room) => check_room(room),
+            Self::SetRoomData { room, data } => {
+                check_room(room)?;
+                data.iter().try_for_each(Json::check_as_room_data)
+            }
+            Self::Blocks { person, .. } | Self::UnreadTotal(person) | Self::Rows { person, .. } => {
+                check_person(person)
+            }
+            Self::Report(report) => report.check(),
+            Self::Recognise(request) => request.check(),
+            Self::AnnounceEvents { queue, .. } => check_topic(queue),
+            Self::Export { person, .. } => person.as_deref().map_or(Ok(()), check_person),
+            Self::Import(steps) => {
+                ensure(
+                    steps.len() <= MAX_STEPS,
+                    LineError::Usage("a request has at most 1000 steps"),
+                )?;
+                let mut chats = steps.chunk_by(|one, next| one.channel == next.channel);
+                chats.try_for_each(|chat| check_chat(&chat[0].channel))?;
+                steps.iter().try_for_each(|step| step.kind.check())
+            }
             Self::Delete(deletion) => {
                 check_topic(&deletion.topic)?;
                 (deletion.caller.as_ref()).map_or(Ok(()), |caller| check_person(&caller.person))
@@ -301,8 +306,21 @@ impl Request {
     pub fn is_change(&self) -> bool {
         match self {
             Self::Call(call) => call.is_change() || self.stored_id().is_some(),
-            Self::Amend(_) | Self::Delete(_) => true,
-            Self::Messages(_) | Self::Unread(_) => false,
+            Self::Amend(_)
+            | Self::Delete(_)
+            | Self::Set(_)
+            | Self::SetRoomData { .. }
+            | Self::Report(_)
+            | Self::Import(_) => true,
+            Self::Messages(_)
+            | Self::Unread(_)
+            | Self::RoomData(_)
+            | Self::Blocks { .. }
+            | Self::UnreadTotal(_)
+            | Self::Rows { .. }
+            | Self::Recognise(_)
+            | Self::AnnounceEvents { .. }
+            | Self::Export { .. } => false,
         }
     }
 
@@ -350,103 +368,23 @@ impl From<Declined> for Response {
     }
 }
 
+pickers! { Response:
+    reply: Reply(Reply),
+    stored: Stored(Stored),
+    messages: Messages(MessagePage),
+    unread: Unread(Vec<u64>),
+    room_data: RoomData(Option<Json>),
+    blocks: Blocks(BlockPage),
+    unread_total: UnreadTotal(u64),
+    rows: Rows(PersonalRows),
+    reported: Reported(Reported),
+    exported: Exported(ExportPage),
+    imported: Imported(Imported),
+}
+
 impl Response {
-    pub fn reply(self) -> Option<Reply> {
-        let Self::Reply(reply) = self else { return None };
-        Some(reply)
-    }
-
-    pub fn stored(self) -> Option<Stored> {
-        let Self::Stored(stored) = self else { return None };
-        Some(stored)
-    }
-
-    pub fn messages(self) -> Option<MessagePage> {
-        let Self::Messages(page) = self else { return None };
-        Some(page)
-    }
-
-    pub fn unread(self) -> Option<Vec<u64>> {
-        let Self::Unread(counts) = self else { return None };
-        Some(counts)
-    }
-}
-
-/// Returns the last messages in a reply, as `$iter` and `$as_ref` give them.
-macro_rules! last_messages {
-    ($reply:expr, $iter:ident, $as_ref:ident) => {
-        match $reply {
-            Reply::List(page) => page.rows.$iter().filter_map(|row| row.last.$as_ref()).collect(),
-            Reply::News(changes) => (changes.rows.$iter().filter_map(|row| row.last.$as_ref()))
-                .chain(changes.rooms.$iter().filter_map(|room| room.last.$as_ref()))
-                .collect(),
-            _ => Vec::new(),
-        }
-    };
-}
-
-impl Wire for Request {
-    fn put(&self, out: &mut BytesMut) {
-        match self {
-            Self::Call(call) => put!(out, *call),
-            Self::Amend(amendment) => put!(out, 16_u8, *amendment),
-            Self::Messages(query) => put!(out, 17_u8, *query),
-            Self::Unread(query) => put!(out, 18_u8, *query),
-            Self::Delete(deletion) => put!(out, 19_u8, *deletion),
-        }
-    }
-
-    fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
-        if reader.clone().u8(what)? < FIRST_LATER_TAG {
-            return reader.get(what).map(Self::Call);
-        }
-        match reader.u8(what)? {
-            16 => reader.get(what).map(Self::Amend),
-            17 => reader.get(what).map(Self::Messages),
-            18 => reader.get(what).map(Self::Unread),
-            19 => reader.get(what).map(Self::Delete),
-            other => Err(DecodeError::unknown(what, other)),
-        }
-    }
-}
-
-/// A response must be the end of its frame.
-impl Wire for Response {
-    fn put(&self, out: &mut BytesMut) {
-        match self {
-            Self::Reply(reply) => {
-                put!(out, *reply);
-                let lines: Vec<&LastMessage> = last_messages!(reply, iter, as_ref);
-                for last in lines {
-                    put!(out, last.data, last.edited);
-                }
-            }
-            Self::Failed(failure) => put!(out, 16_u8, *failure),
-            Self::Stored(stored) => put!(out, 17_u8, *stored),
-            Self::Messages(page) => put!(out, 18_u8, *page),
-            Self::Unread(counts) => put!(out, 19_u8, *counts),
-        }
-    }
-
-    fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
-        if reader.clone().u8(what)? < FIRST_LATER_TAG {
-            let mut reply: Reply = reader.get(what)?;
-            if reader.remaining() > 0 {
-                let lines: Vec<&mut LastMessage> = last_messages!(&mut reply, iter_mut, as_mut);
-                for last in lines {
-                    last.set_data(reader.get(what)?);
-                    last.edited = reader.get(what)?;
-                }
-            }
-            return Ok(reply.into());
-        }
-        match reader.u8(what)? {
-            16 => reader.get(what).map(Self::Failed),
-            17 => reader.get(what).map(Self::Stored),
-            18 => reader.get(what).map(Self::Messages),
-            19 => reader.get(what).map(Self::Unread),
-            other => Err(DecodeError::unknown(what, other)),
-        }
+    pub fn changed(self) -> Option<bool> {
+        self.reply()?.changed()
     }
 }
 
@@ -456,78 +394,4 @@ pub struct Answered {
     pub leader: Option<(String, u32)>,
     pub cost: u64,
     pub response: Response,
-}
-
-wire! { Compact:
-    struct Amendment { channel, offset, action, person, id, seen, epoch, user }
-    enum Action { 0 => Edit(data), 1 => React(reacted) }
-    struct MessagesQuery { channel, window, limit, epoch, caller }
-    enum Window { 0 => Newest, 1 => Before(offset), 2 => After(offset), 3 => Around(offset) }
-    struct Deletion { topic, offset, epoch, caller }
-    struct UnreadQuery { room, end, markers }
-    struct Stored { offset, duplicate, logical_time }
-    struct Answered { leader, cost, response }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::chat::{
-        calls::{Answer, ListPage, take_frame},
-        conversation::Conversation,
-    };
-
-    fn encoded(value: &impl Wire) -> Reader {
-        let mut out = BytesMut::new();
-        value.put(&mut out);
-        Reader::new(out.freeze())
-    }
-
-    fn list(data: Option<Data>) -> Reply {
-        let mut last = LastMessage::default();
-        last.set_data(data);
-        let rows = vec![
-            Conversation::default(),
-            Conversation {
-                last: Some(last),
-                ..Conversation::default()
-            },
-        ];
-        Reply::List(ListPage {
-            rows,
-            next_after: None,
-            unread_total: 1,
-        })
-    }
-
-    #[test]
-    fn peers_of_0_5_0_and_of_today_read_each_others_frames() {
-        let call = Call::Removal("ada".to_owned());
-        let mut out = BytesMut::new();
-        Request::Call(call.clone()).put_frame(&mut out, 1);
-        let (_, mut frame) = take_frame(&mut out, 99).unwrap().unwrap();
-        assert_eq!(frame.get::<Call>("call").unwrap(), call);
-        assert!(!Request::is_from_older_client(&frame));
-        let mut frame = encoded(&call);
-        assert_eq!(frame.get::<Request>("request").unwrap(), call.into());
-        assert!(Request::is_from_older_client(&frame));
-
-        let answered = |reply: Reply| Answered {
-            leader: None,
-            cost: 3,
-            response: reply.into(),
-        };
-        let new = answered(list(Some(Data::Bytes(vec![255].into()))));
-        let old = Answer {
-            leader: None,
-            cost: 3,
-            reply: list(None),
-        };
-        assert_eq!(encoded(&new).get::<Answered>("answer").unwrap(), new);
-        assert_eq!(encoded(&new).get::<Answer>("answer").unwrap(), old);
-        assert_eq!(
-            encoded(&old).get::<Answered>("answer").unwrap(),
-            answered(list(None))
-        );
-    }
 }

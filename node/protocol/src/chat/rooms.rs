@@ -119,6 +119,17 @@ pub struct RoomPage {
     pub next_after: Option<String>,
 }
 
+/// One page of the people whom a person blocks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct BlockPage {
+    /// Their names, sorted.
+    pub blocks: Vec<String>,
+    /// The value of `after` in the request for the next page. `null` on the last page.
+    pub next_after: Option<String>,
+}
+
 /// What the erasure of a person has removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -180,6 +191,7 @@ wire! { Compact:
     struct ParticipantPage { participants, count, next_after }
     struct ListedRoom { room, participants, high_watermark }
     struct RoomPage { rooms, next_after }
+    struct BlockPage { blocks, next_after }
     struct Erased { rooms, blocks, messages, more }
     struct RoomEvent { log_index, topic, end, change }
     enum RoomChange {

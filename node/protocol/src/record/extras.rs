@@ -4,7 +4,7 @@
 //! extras = flags: varint · [key: bytes] · [expect_key: varint] · [ttl_ms: varint] · [delay_ms: varint]
 //!        · [at_us: zigzag varint] · [log_index: varint · ordinal: varint] · [topic_op]
 //!        · [stream_message] · [stream_op] · [work_op] · [schedule_op] · [original: bytes] · [revocation] · [job_op]
-//!        · [restored] · [chat_op] · [erasure] · [amendment]
+//!        · [restored] · [chat_op] · [erasure] · [amendment] · [chat_role] · [chat_update]
 //! ```
 
 use std::sync::Arc;
@@ -12,7 +12,10 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use crate::{
-    chat::op::{AmendmentCheck, ChatOp, Erasure, HISTORY_FORMAT, PARTICIPANTS_FORMAT, Seen},
+    chat::{
+        op::{AmendmentCheck, ChatOp, Erasure, HISTORY_FORMAT, PARTICIPANTS_FORMAT, Seen},
+        update::{ChatRole, ChatUpdate},
+    },
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
     job::WorkerInfo,
     job_op::{JobOp, Terms},
@@ -47,7 +50,8 @@ const FLAG_RESTORED: u64 = 1 << 16;
 const FLAG_CHAT_OP: u64 = 1 << 17;
 const FLAG_ERASURE: u64 = 1 << 18;
 const FLAG_AMENDMENT: u64 = 1 << 19;
-const FLAG_DELETES_LINE: u64 = 1 << 20;
+const FLAG_CHAT_ROLE: u64 = 1 << 20;
+const FLAG_CHAT_UPDATE: u64 = 1 << 21;
 
 /// The time at which a delayed record becomes part of its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,8 +112,10 @@ pub struct Extras {
     pub erasure: Option<Box<Erasure>>,
     /// Set if the record is an edit or a reaction. Needs log format 8.
     pub amendment: Option<Box<AmendmentCheck>>,
-    /// Whether the record is the notice for one message that was not quiet. Needs log format 8.
-    pub deletes_line: bool,
+    /// Needs log format 8.
+    pub chat_role: Option<Box<ChatRole>>,
+    /// If set, the record is not a message. It changes a chat. Needs log format 8.
+    pub chat_update: Option<Box<ChatUpdate>>,
 }
 
 crate::wire! { Compact: struct Origin { log_index, ordinal } }
@@ -136,7 +142,8 @@ impl Extras {
         chat_op: None,
         erasure: None,
         amendment: None,
-        deletes_line: false,
+        chat_role: None,
+        chat_update: None,
     };
 
     /// Returns the value for [`super::Record::extras`]: `None` if no field is set.
@@ -199,7 +206,11 @@ impl Extras {
     /// Returns whether the record comes from another server or from a backup. Such a record keeps its original time,
     /// which differs from the time of its log entry.
     pub fn is_copy(&self) -> bool {
-        self.imported().is_some() || self.restored.is_some()
+        self.imported().is_some() || self.restored.is_some() || self.is_of_chat_import()
+    }
+
+    pub fn is_of_chat_import(&self) -> bool {
+        self.chat_role.as_deref().is_some_and(ChatRole::is_of_import)
     }
 
     /// Returns whether the record changes a topic, a stream, a group, a schedule or a participant, or revokes connections.
@@ -208,6 +219,7 @@ impl Extras {
             || self.stream_op.is_some()
             || self.work_op.is_some()
             || self.revocation.is_some()
+            || self.chat_update.is_some()
             || matches!(
                 self.chat_op.as_deref(),
                 Some(ChatOp::Read { .. } | ChatOp::Adopt { .. } | ChatOp::Change(_))
@@ -259,7 +271,8 @@ impl Extras {
             .max(self.chat_op.as_ref().map_or(0, |_| PARTICIPANTS_FORMAT))
             .max(self.erasure.as_ref().map_or(0, |_| HISTORY_FORMAT))
             .max(self.amendment.as_ref().map_or(0, |_| HISTORY_FORMAT))
-            .max(if self.deletes_line { HISTORY_FORMAT } else { 0 })
+            .max(self.chat_role.as_ref().map_or(0, |_| HISTORY_FORMAT))
+            .max(self.chat_update.as_ref().map_or(0, |_| HISTORY_FORMAT))
     }
 
     /// Encodes the fields in the oldest log format that can store them, so the bytes are the same before and after the
@@ -292,7 +305,8 @@ impl Extras {
             (FLAG_CHAT_OP, self.chat_op.is_some()),
             (FLAG_ERASURE, self.erasure.is_some()),
             (FLAG_AMENDMENT, self.amendment.is_some()),
-            (FLAG_DELETES_LINE, self.deletes_line),
+            (FLAG_CHAT_ROLE, self.chat_role.is_some()),
+            (FLAG_CHAT_UPDATE, self.chat_update.is_some()),
         ];
 
         put_varint(
@@ -348,12 +362,18 @@ impl Extras {
         if let Some(check) = &self.amendment {
             check.put(out);
         }
+        if let Some(role) = &self.chat_role {
+            role.put(out);
+        }
+        if let Some(update) = &self.chat_update {
+            update.put(out);
+        }
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let flags = reader.varint("record extras")?;
         let has = |flag| flags & flag != 0;
-        if flags >= FLAG_DELETES_LINE << 1 || (has(FLAG_DELAY) && has(FLAG_AT)) {
+        if flags >= FLAG_CHAT_UPDATE << 1 || (has(FLAG_DELAY) && has(FLAG_AT)) {
             return Err(DecodeError::unknown("record extras", flags));
         }
         let key = has(FLAG_KEY).then(|| reader.string("record key")).transpose()?;
@@ -365,7 +385,6 @@ impl Extras {
         Ok(Self {
             key,
             ends_key: has(FLAG_ENDS_KEY),
-            deletes_line: has(FLAG_DELETES_LINE),
             expect_key,
             ttl_ms,
             with_next: has(FLAG_WITH_NEXT),
@@ -406,6 +425,12 @@ impl Extras {
                 .transpose()?,
             amendment: has(FLAG_AMENDMENT)
                 .then(|| reader.get("amendment").map(Box::new))
+                .transpose()?,
+            chat_role: has(FLAG_CHAT_ROLE)
+                .then(|| reader.get("chat role").map(Box::new))
+                .transpose()?,
+            chat_update: has(FLAG_CHAT_UPDATE)
+                .then(|| reader.get("chat update").map(Box::new))
                 .transpose()?,
         })
     }

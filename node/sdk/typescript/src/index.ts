@@ -2,6 +2,7 @@
 
 export type {
   Amended,
+  ChatEvents,
   ChatMessage,
   Conversation,
   Erased,
@@ -11,6 +12,7 @@ export type {
   Page,
   Participant,
   Reaction,
+  ReportJob,
   Right,
   Room,
   Sent,
@@ -51,6 +53,7 @@ export type { AnyTask, Task, TaskJobOptions, TaskOptions } from "./jobs/task.js"
 export {
   type ChangeOptions,
   Chat,
+  type ChatSettings,
   type MessagesOptions,
   type PageOptions,
   type ParticipantOptions,
@@ -59,8 +62,8 @@ export {
 export { Client, type ClientOptions, defaultClient, type Published } from "./messages/client.js";
 export { type SubscribeOptions, Subscription } from "./messages/subscription.js";
 export {
-  type AmendingCall,
-  type AmendingTokenOptions,
+  type FurtherCall,
+  type FurtherTokenOptions,
   type UserCall,
   type UserTokenOptions,
   userToken,

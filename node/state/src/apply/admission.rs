@@ -130,7 +130,9 @@ impl State {
         if let Some(refusal) = format_refusal(record, self.format.number) {
             return Some(refusal);
         }
-        if (self.sweeps.is_deleting(&record.topic) || self.restores.is_restoring(&record.topic))
+        if (self.sweeps.is_deleting(&record.topic)
+            || self.restores.is_restoring(&record.topic)
+            || self.rooms.is_filling(&record.topic))
             && matches!(Command::classify(record), Command::Publish | Command::Note { .. })
         {
             return Some(PublishOutcome::TopicBusy);
@@ -167,9 +169,10 @@ impl State {
             None => self.duplicate_outcome(record, topic),
         };
         of_id
-            .filter(|outcome| *outcome != PublishOutcome::Expired || !super::chat::is_searched(record))
+            .filter(|outcome| *outcome != PublishOutcome::Expired || !is_searched(record))
             .or_else(|| self.work_queue_refusal(record))
             .or_else(|| self.marker_refusal(record))
+            .or_else(|| self.event_job_refusal(record))
             .or_else(|| self.send_refusal(record, topic))
             .or_else(|| unmet_expectation(record, topic))
             .or_else(|| self.exceeded_limit(record, topic, claims))
@@ -292,6 +295,11 @@ impl State {
             && !fits_topic_limits(record, topic?, displaced, claims);
         is_full.then_some(PublishOutcome::TopicFull)
     }
+}
+
+/// Returns whether a node has searched the log for an earlier copy of `record`. Its id then cannot be too old.
+fn is_searched(record: &Record) -> bool {
+    record.extras().seen().is_some()
 }
 
 /// Returns the enqueue options of a new job. Returns `None` for a later copy of the job, such as its dead letter.

@@ -2,8 +2,9 @@
 
 mod amendments;
 mod deleting;
+mod events;
+mod importing;
 mod markers;
 mod participants;
 mod rooms;
-
-pub(super) use self::participants::is_searched;
+mod updates;

@@ -4,10 +4,18 @@
 //! messages, and the commit of their jobs moves the position. A backlog therefore takes one row for each topic, and
 //! needs no scan of the log.
 
+mod events;
+
 use std::{ops::Bound, sync::Arc};
 
-use wiber_protocol::{chat::op::Advance, codec::Compact, wire};
+use bytes::BytesMut;
+use wiber_protocol::{
+    chat::op::Advance,
+    codec::{DecodeError, Reader, Wire},
+    put,
+};
 
+use self::events::{EventChanges, Events};
 use crate::{
     Invariant, Topics,
     invariant::CheckResult,
@@ -18,6 +26,9 @@ use crate::{
 
 /// A generous size of a saved row without its names.
 const ROW_BYTES: usize = 16;
+
+/// Precedes the saved events of log format 8. No list can have it as its length.
+const EVENTS_MARKER: u64 = u64::MAX;
 
 type Key = (Arc<str>, Arc<str>);
 
@@ -32,20 +43,43 @@ pub struct AppQueues {
     /// By queue and topic.
     waiting: Journaled<Key, u64>,
     waiting_bytes: usize,
+    events: Events,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AppQueueChanges {
     queues: Changes<Arc<str>, u64>,
     waiting: Changes<Key, u64>,
+    events: EventChanges,
 }
 
-wire! { Compact: struct AppQueueChanges { queues, waiting } }
+impl Wire for AppQueueChanges {
+    fn put(&self, out: &mut BytesMut) {
+        if self.events != EventChanges::default() {
+            put!(out, EVENTS_MARKER, self.events);
+        }
+        put!(out, self.queues, self.waiting);
+    }
+
+    fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
+        let mut events = EventChanges::default();
+        let mut ahead = reader.clone();
+        if ahead.varint(what)? == EVENTS_MARKER {
+            *reader = ahead;
+            events = reader.get(what)?;
+        }
+        Ok(Self {
+            events,
+            queues: reader.get(what)?,
+            waiting: reader.get(what)?,
+        })
+    }
+}
 
 impl AppQueueChanges {
     /// Returns the approximate memory use in bytes.
     pub(crate) fn size_bytes(&self) -> usize {
-        size_of_val(&*self.waiting)
+        size_of_val(&*self.waiting) + self.events.size_bytes()
     }
 }
 
@@ -60,7 +94,7 @@ impl AppQueues {
 
     /// Returns how many topics have messages without a job. A topic counts once for each queue.
     pub fn waiting_count(&self) -> u64 {
-        self.waiting.len() as u64
+        (self.waiting.len() + self.events.emptied_count()) as u64
     }
 
     /// Returns the topics after the named one that have messages without a job, each with the first such offset.
@@ -73,8 +107,12 @@ impl AppQueues {
         self.queues.insert(queue.clone(), log_index);
     }
 
-    pub(crate) fn add_message(&mut self, topic: &Arc<str>, offset: u64) {
-        for queue in self.queues.keys() {
+    pub(crate) fn add_message(&mut self, topic: &Arc<str>, offset: u64, is_notice: bool) {
+        for queue in self
+            .queues
+            .keys()
+            .filter(|queue| !is_notice || self.events.are_on(queue))
+        {
             let key = (queue.clone(), topic.clone());
             if !self.waiting.contains_key(&key) {
                 self.waiting_bytes += row_bytes(&key);
@@ -100,10 +138,12 @@ impl AppQueues {
             self.remove(&key);
         } else {
             self.waiting.edit(&key, |first| *first = advance.to);
+            self.events.end_erasure(&key);
         }
     }
 
     fn remove(&mut self, key: &Key) {
+        self.events.end_erasure(key);
         if self.waiting.remove(key).is_some() {
             self.waiting_bytes -= row_bytes(key);
         }
@@ -117,7 +157,7 @@ impl AppQueues {
         }
         loop {
             let Some(topic) = self.waiting(name, "").next().map(|(topic, _)| topic.clone()) else {
-                return true;
+                return self.events.forget_queue(name, work);
             };
             if !work.try_spend(WorkBudget::REMOVAL_COST) {
                 return false;
@@ -128,6 +168,7 @@ impl AppQueues {
 
     pub(crate) fn add(&mut self, changes: AppQueueChanges) {
         self.queues.replay(changes.queues);
+        self.events.add(changes.events);
         for (key, first) in &changes.waiting {
             self.waiting_bytes += row_bytes(key) * usize::from(first.is_some());
             self.waiting_bytes -= row_bytes(key) * usize::from(self.waiting.contains_key(key));
@@ -139,6 +180,7 @@ impl AppQueues {
         AppQueueChanges {
             queues: self.queues.take_changes(),
             waiting: self.waiting.take_changes(),
+            events: self.events.take_changes(),
         }
     }
 
@@ -146,15 +188,17 @@ impl AppQueues {
         AppQueueChanges {
             queues: self.queues.all_as_changes(),
             waiting: self.waiting.all_as_changes(),
+            events: self.events.all_as_changes(),
         }
     }
 
     pub(crate) fn changed_count(&self) -> usize {
-        self.waiting.changed_count()
+        self.waiting.changed_count() + self.events.changed_count()
     }
 
     pub(crate) fn encoded_bytes(&self) -> u64 {
         (self.waiting_bytes
+            + self.events.encoded_bytes()
             + self
                 .queues
                 .keys()
@@ -167,6 +211,7 @@ impl AppQueues {
             self.waiting_bytes == self.waiting.keys().map(row_bytes).sum::<usize>(),
             &[],
         )?;
+        self.check_events()?;
         // The rows of a queue that is being deleted can outlive their topics.
         let mut rows = self.waiting.iter().filter(|((queue, _), _)| self.contains(queue));
         rows.try_for_each(|((queue, name), first)| {

@@ -39,7 +39,8 @@ struct OwnMessages {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Quiet {
     pub offsets: Ranges,
-    /// While the topic ends with quiet messages, the index of the log entry with the message before them.
+    /// While the topic ends with quiet messages, the index of the log entry with the message before them. An import sets
+    /// it, too.
     pub listed_index: Option<u64>,
 }
 
@@ -119,6 +120,20 @@ impl Participant {
         }
         .push(offset);
         self.mark_read(seen);
+    }
+
+    /// Replaces the marker and the person's messages after it, in a topic whose newest offset is `end`.
+    pub(crate) fn import(&mut self, read: u64, own: &[(u64, u64)], end: u64) {
+        let read = read.min(end);
+        *self = Self::new(read, self.sent);
+        let mut next = read + 1;
+        for &(first, after) in own {
+            let offsets = first.max(next)..after.min(end + 1);
+            if !offsets.is_empty() {
+                next = offsets.end;
+                self.own.get_or_insert_default().ordinary.push_range(offsets);
+            }
+        }
     }
 
     /// Returns the person's messages after the marker that are not quiet.

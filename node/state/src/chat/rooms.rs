@@ -5,16 +5,21 @@
 
 mod closed;
 mod erasures;
+mod imports;
+mod labels;
 mod pairs;
 mod saved;
+mod senders;
 
 use std::{ops::Range, sync::Arc};
 
 use wiber_protocol::chat::{
-    conversation::people_of,
+    conversation::{people_of, side_of},
+    labels::{Json, Settings},
     rooms::{Access, Grant, Participation},
 };
 
+pub use self::imports::ImportPhase;
 pub(crate) use self::saved::{RoomChanges, SavedRooms};
 use self::{closed::ClosedNames, erasures::Erasures, pairs::Pairs};
 use crate::{
@@ -80,15 +85,23 @@ pub struct Rooms {
     closed: ClosedNames,
     /// By room, from log format 8 on.
     erasures: Journaled<Arc<str>, Erasures>,
-    /// The size of the rooms' names, of all ranges of offsets, and of the erasures.
+    /// By room. This field and the next three are empty before log format 8.
+    data: Journaled<Arc<str>, Json>,
+    /// By conversation or room, and person. Default settings have no row.
+    pub(crate) settings: Pairs<Settings>,
+    /// The offset up to which the [senders] of a room are surveyed.
+    surveyed: Journaled<Arc<str>, u64>,
+    imports: Journaled<Arc<str>, ImportPhase>,
+    /// The size of the rooms' names, of all ranges of offsets, of the erasures and of the labels.
     varying_bytes: usize,
 }
 
 impl Rooms {
-    /// Returns the number of rooms, participants, former participants and blocks. They share one limit.
+    /// Returns the number of rooms, participants, former participants, blocks and settings. They share one limit.
     pub fn row_count(&self) -> u64 {
         (self.by_name.len() + self.rows.saved.len() + self.former.saved.len() + self.blocks.saved.len())
             as u64
+            + self.settings_count()
     }
 
     pub fn participant_count(&self) -> u64 {
@@ -101,7 +114,7 @@ impl Rooms {
 
     /// Returns whether no topic has ever been a room, and nobody blocks anybody.
     pub fn is_empty(&self) -> bool {
-        self.row_count() == 0 && self.closed.len() == 0
+        self.row_count() == self.settings_count() && self.closed.len() == 0
     }
 
     /// Returns whether `name` is a room, or has ever been one.
@@ -170,10 +183,28 @@ impl Rooms {
         Some(sent.offsets())
     }
 
-    /// Returns whether a person is in any room or block.
+    /// Returns whether a person is in any room or block, or has settings.
     pub fn names(&self, person: &str) -> bool {
-        self.rows.count_with_second(person) + self.blocks.count_with_second(person) > 0
+        self.rows.count_with_second(person)
+            + self.blocks.count_with_second(person)
+            + self.settings.count_with_second(person)
+            > 0
             || self.blocks.with_first(person, None).next().is_some()
+    }
+
+    /// Returns whom `person` blocks after the named one, sorted.
+    pub fn blocked_by(&self, person: &str, after: Option<&str>) -> impl Iterator<Item = &Arc<str>> {
+        self.blocks.with_second(person, after)
+    }
+
+    /// Returns all blocks after the named one, sorted, as the blocked person and the blocker.
+    pub fn blocks_after(&self, other: &str, blocker: &str) -> impl Iterator<Item = &(Arc<str>, Arc<str>)> {
+        use std::ops::Bound::{Excluded, Unbounded};
+        let later = self
+            .blocks
+            .saved
+            .range((Excluded((other.into(), blocker.into())), Unbounded));
+        later.map(|(pair, _)| pair)
     }
 
     pub fn blocks(&self, blocker: &str, other: &str) -> bool {
@@ -196,9 +227,7 @@ impl Rooms {
             return row.map_or(Access::Outsider, |row| row.grant.access(row.joined_after));
         }
         let blocks = self.blocks_in(topic);
-        let side = blocks
-            .contains(&true)
-            .then(|| wiber_protocol::chat::conversation::side_of(topic, person));
+        let side = blocks.contains(&true).then(|| side_of(topic, person));
         side.flatten().map_or(Access::PLAIN, |side| Access::ByToken {
             is_blocked: blocks[1 - side],
             is_blocking: blocks[side],
@@ -224,6 +253,8 @@ impl Rooms {
             return;
         };
         self.varying_bytes -= name.len() + RANGE_BYTES * room.quiet.offsets.len();
+        self.set_data(name, None);
+        self.surveyed.remove(name);
         if let Some(erasures) = self.erasures.remove(name) {
             self.varying_bytes -= erasures.encoded_bytes(name);
         }
@@ -366,6 +397,16 @@ impl Rooms {
             let holds =
                 self.by_name.contains_key(room) && end(room).is_some_and(|end| erasures.is_consistent(end));
             Invariant::Rooms.require(holds, &[room])?;
+        }
+        for room in self.data.keys().chain(self.surveyed.keys()) {
+            Invariant::Rooms.require(self.by_name.contains_key(room), &[room])?;
+        }
+        for (chat, person) in self.settings.saved.keys() {
+            let is_in_chat = self.rows.get(chat, person).is_some() || side_of(chat, person).is_some();
+            Invariant::Rooms.require(is_in_chat && end(chat).is_some(), &[chat, person])?;
+        }
+        for chat in self.imports.keys() {
+            Invariant::Rooms.require(end(chat).is_some(), &[chat])?;
         }
         Invariant::Rooms.require(self.closed.is_consistent(), &[])?;
         Invariant::Rooms.require(*self == Self::new(self.saved()), &[])

@@ -32,6 +32,27 @@ impl State {
         ))
     }
 
+    /// Returns the offset of the last line of a conversation or a room.
+    pub fn last_line(&self, name: &str) -> Option<u64> {
+        let topic = self.topics.existing(name)?;
+        match self.rooms.get(name) {
+            Some(room) => topic.last_line_before(u64::MAX, &room.quiet.offsets),
+            None => topic.last_line(),
+        }
+    }
+
+    /// Returns whether a person has hidden their row of a chat since its last message.
+    pub fn is_hidden_row(&self, name: &str, person: &str) -> bool {
+        let settings = self.rooms.settings(name, person);
+        settings.is_some_and(|settings| settings.is_hidden(self.last_line(name).unwrap_or(0)))
+    }
+
+    /// Returns the log index by which lists sort a chat, unless a person has joined it later.
+    pub fn listed_index(&self, name: &str) -> Option<u64> {
+        let in_room = self.rooms.get(name).and_then(|room| room.quiet.listed_index);
+        Some(in_room.unwrap_or(self.topics.existing(name)?.listed_index()))
+    }
+
     /// Returns whether a topic is a conversation or a room.
     pub fn is_chat(&self, name: &str) -> bool {
         self.rooms.is_room(name) || people_of(name).is_some() && !self.is_queue(name)

@@ -119,6 +119,11 @@ impl Topic {
         (self.participants.as_ref().and_then(|all| all.quiet.listed_index)).unwrap_or(self.last_log_index)
     }
 
+    /// Sorts a conversation as if its last message lay in the log entry `log_index`.
+    pub(crate) fn list_at(&mut self, log_index: u64) {
+        self.participants_mut().quiet.listed_index = Some(log_index);
+    }
+
     pub(crate) fn participant_count(&self) -> u64 {
         self.participants.as_ref().map_or(0, |all| all.rows.len() as u64)
     }
@@ -149,7 +154,9 @@ impl Topic {
                 .add(offset, record.header(HEADER_QUIET).is_some(), last_index);
         }
         let extras = record.extras();
-        if (extras.amendment.is_some() || extras.restored.is_some() && format.at_least(AMENDMENTS_FORMAT))
+        if (extras.amendment.is_some()
+            || extras.is_of_chat_import()
+            || extras.restored.is_some() && format.at_least(AMENDMENTS_FORMAT))
             && let Some(event) = Event::of(record)
             && event
                 .amended()

@@ -95,6 +95,15 @@ impl Topics {
         if has_shrunk && cause != DeletionCause::Consumption && self.shrunk.last() != Some(name) {
             self.shrunk.push(name.clone());
         }
+        if topic.log_start_offset > start
+            && topic.deleted_count() > deleted
+            && cause != DeletionCause::Consumption
+        {
+            match self.emptied.last_mut().filter(|(last, _)| last == name) {
+                Some((_, offsets)) => offsets.end = offsets.end.max(topic.log_start_offset),
+                None => self.emptied.push((name.clone(), start..topic.log_start_offset)),
+            }
+        }
         let is_reviewed = if self.notes_causes {
             cause != DeletionCause::Consumption
         } else {

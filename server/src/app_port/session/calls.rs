@@ -17,6 +17,7 @@ use super::Session;
 use crate::{
     app_figures::Cause,
     app_port::{
+        check::Turn,
         limits::RefusingRateLimit,
         news::Row,
         publication::stored_publication,
@@ -119,19 +120,21 @@ struct DeleteCall {
 }
 
 impl Session {
-    pub(super) async fn call(&self, user: &User, call: &Rpc) -> Result<Vec<u8>, Refusal> {
+    pub(super) async fn call(&self, user: &User, call: &Rpc, turn: &Turn) -> Result<Vec<u8>, Refusal> {
         let store = &self.port.store;
         let method = call.method.as_str();
         if GUARDED_CALLS.contains(&method) && !user.rights.read().calls.contains(&method) {
             user.try_consume(RefusingRateLimit::Reads)?;
             return Err(Refusal::CALL_NOT_CLAIMED);
         }
-        if let Some(request) = Request::from_json(method, json_of(call)) {
+        if (method == "messages" || GUARDED_CALLS.contains(&method))
+            && let Some(request) = Request::from_json(method, json_of(call))
+        {
             let request = request.map_err(|reason| Refusal::bad_request(&reason))?;
-            return Box::pin(self.request(user, request)).await;
+            return Box::pin(self.request(user, request, turn)).await;
         }
         let result = match method {
-            "send" => self.call_send(user, arguments(call)?).await?,
+            "send" => self.call_send(user, arguments(call)?, turn).await?,
             "history" => return self.call_history(user, arguments(call)?).await,
             "read" => {
                 let ReadCall {
@@ -176,23 +179,36 @@ impl Session {
             method if GUARDED_CALLS.contains(&method) => Box::pin(self.guarded_call(user, call)).await?,
             _ => {
                 return Err(Refusal::not_available(
-                    "the calls are send, edit, react, read, conversations, messages, history, typing, participants, leave, block, unblock and delete",
+                    "the calls are send, edit, react, read, conversations, messages, history, typing, participants, set, leave, block, unblock, blocks, report and delete",
                 ));
             }
         };
         Ok(result.to_string().into())
     }
 
-    async fn request(&self, user: &User, request: Request) -> Result<Vec<u8>, Refusal> {
+    async fn request(&self, user: &User, request: Request, turn: &Turn) -> Result<Vec<u8>, Refusal> {
         let store = &self.port.store;
         let json = match request {
             Request::Amend(amendment) if amendment.person.is_none() => {
-                serde_json::to_vec(&store.amend(user, amendment).await?)
+                serde_json::to_vec(&store.amend(user, &amendment, turn).await?)
             }
             Request::Messages(query) if query.caller.is_none() => {
                 serde_json::to_vec(&store.messages(user, query).await?)
             }
-            _ => return Err(Refusal::bad_request("only the backend can name a `user`")),
+            Request::Set(setting) if setting.caller.person.is_empty() => {
+                serde_json::to_vec(&json!({"changed": store.set(user, setting).await?}))
+            }
+            Request::Blocks { person, after, limit } if person.is_empty() => {
+                serde_json::to_vec(&store.blocks(user, after, limit).await?)
+            }
+            Request::Report(report) if report.caller.person.is_empty() && report.queue.is_empty() => {
+                serde_json::to_vec(&store.report(user, report).await?)
+            }
+            _ => {
+                return Err(Refusal::bad_request(
+                    "only the backend can name a `user` or a `queue`",
+                ));
+            }
         };
         Ok(json.expect("a message has only valid JSON"))
     }
@@ -236,8 +252,9 @@ impl Session {
         channel: &str,
         options: SendOptions<'_>,
         data: &Data,
+        turn: &Turn,
     ) -> Result<Stored, Refusal> {
-        let published = self.port.store.send(user, channel, options, data).await?;
+        let published = self.port.store.send(user, channel, options, data, turn).await?;
         self.port
             .roster
             .figures
@@ -246,7 +263,7 @@ impl Session {
         Ok(published)
     }
 
-    async fn call_send(&self, user: &User, call: SendCall) -> Result<Value, Refusal> {
+    async fn call_send(&self, user: &User, call: SendCall, turn: &Turn) -> Result<Value, Refusal> {
         let data = Data::from_json(call.data.get(), call.encoding.as_deref())?;
         if call.seen.is_none() && call.epoch.is_some() {
             return Err(Refusal::bad_request("`epoch` goes with `seen`"));
@@ -259,7 +276,7 @@ impl Session {
             }),
             is_quiet: call.quiet == Some(true),
         };
-        Ok(json!(self.send(user, &call.channel, options, &data).await?))
+        Ok(json!(self.send(user, &call.channel, options, &data, turn).await?))
     }
 
     async fn call_history(&self, user: &User, call: HistoryCall) -> Result<Vec<u8>, Refusal> {

@@ -17,6 +17,10 @@ enum Kind {
     Subscribe,
     Unsubscribe,
     Send,
+    /// A send that the backend checks first. It may take long, so only the storing of later ones waits for it.
+    CheckedSend,
+    /// Changes the settings of a row.
+    Set,
     Typing,
     /// Moves the read marker to this offset.
     Mark(u64),
@@ -69,7 +73,9 @@ impl Scope {
                 Self::new(Kind::Presence, &asked.channel)
             }
             Request::History(asked) => Self::new(Kind::History, &asked.channel),
-            Request::Rpc(call) if call.method == "conversations" => Self::new(Kind::List, ""),
+            Request::Rpc(call) if ["conversations", "blocks"].contains(&&*call.method) => {
+                Self::new(Kind::List, "")
+            }
             Request::Rpc(call) => Self::of_call(call).unwrap_or_else(|| Self::new(Kind::Exclusive, "")),
             Request::Ping | Request::Send => Self::new(Kind::Ping, ""),
         }
@@ -82,26 +88,41 @@ impl Scope {
             "send" | "edit" | "react" => Kind::Send,
             "typing" => Kind::Typing,
             "read" => Kind::Mark(offset),
-            "history" | "messages" => Kind::History,
+            "set" => Kind::Set,
+            "history" | "messages" | "report" => Kind::History,
             "participants" => Kind::Presence,
             _ => return None,
         };
         Some(Self::new(kind, &channel))
     }
 
+    /// Returns the scope that a send has with `--app-check`, and `None` for any other command.
+    pub(super) fn checked(self) -> Option<Self> {
+        (self.kind == Kind::Send).then_some(Self {
+            kind: Kind::CheckedSend,
+            ..self
+        })
+    }
+
     pub(super) fn waits_for(self, earlier: Self) -> bool {
-        use Kind::{Exclusive, History, List, Mark, Presence, Send, Subscribe, Typing, Unsubscribe};
+        use Kind::{
+            CheckedSend, Exclusive, History, List, Mark, Presence, Send, Set, Subscribe, Typing, Unsubscribe,
+        };
         let is_same_channel = self.channel_hash == earlier.channel_hash;
-        match (self.kind, earlier.kind) {
+        if earlier.kind == CheckedSend {
+            return self.kind == Exclusive;
+        }
+        let kind = if self.kind == CheckedSend { Send } else { self.kind };
+        match (kind, earlier.kind) {
             (Exclusive, _)
             | (_, Exclusive)
             | (Send, Send)
-            | (List, Subscribe | Unsubscribe | Send | Mark(_))
+            | (List, Subscribe | Unsubscribe | Send | Mark(_) | Set)
             // An earlier list must show the marker that a send or a read moves, and the rows of a subscription's token.
-            | (Unsubscribe | Send | Mark(_), List) => true,
+            | (Unsubscribe | Send | Mark(_) | Set, List) => true,
             (Subscribe, Unsubscribe) if self.needs_room => true,
             // The personal channel must report these changes.
-            (Send | Mark(_), Subscribe) if earlier.is_personal => true,
+            (Send | Mark(_) | Set, Subscribe) if earlier.is_personal => true,
             // A marker only moves forward, so only a higher offset changes the answer.
             (Mark(offset), Mark(earlier_offset)) => is_same_channel && earlier_offset > offset,
             // A subscription's token grants rights for every command in its channel.
@@ -110,7 +131,8 @@ impl Scope {
             | (History | Mark(_) | Typing, Send)
             | (Send | Typing, Typing)
             | (Send | Mark(_), Presence)
-            | (Send, Mark(_)) => is_same_channel,
+            | (Set, Set | Send)
+            | (Send, Mark(_) | Set) => is_same_channel,
             _ => false,
         }
     }

@@ -109,6 +109,13 @@ impl Store {
             (UserOutage::Topics, room.is_some_and(|room| room.topics == 0)),
             (UserOutage::Memory, shortages.contains(&true)),
             (
+                UserOutage::Check,
+                self.policy
+                    .check
+                    .as_ref()
+                    .is_some_and(|check| check.is_failing(now)),
+            ),
+            (
                 UserOutage::Unavailable,
                 failures
                     .unavailable_since

@@ -102,7 +102,7 @@ impl Store {
     fn may_recover(&self, user: &User, channel: &str, access: Access) -> bool {
         let has_right = user.may_with(access, Right::History, channel);
         // In a room, such a user recovers nothing from before their joining.
-        if !has_right && !self.recovery_needs_history && matches!(access, Access::ByToken { .. }) {
+        if !has_right && !self.policy.recovery_needs_history && matches!(access, Access::ByToken { .. }) {
             warn_once(
                 "recovery",
                 format_args!(
@@ -111,7 +111,7 @@ impl Store {
                 ),
             );
         }
-        has_right || !self.recovery_needs_history
+        has_right || !self.policy.recovery_needs_history
     }
 
     pub(super) async fn open(
@@ -207,7 +207,7 @@ impl Store {
     }
 
     /// Makes a request that reads the log, and lets the user wait until their rate allows for its cost.
-    async fn request_page<T>(
+    pub(super) async fn request_page<T>(
         &self,
         user: &User,
         request: Request,

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
+use wiber_client::calls::RequestError;
 use wiber_protocol::chat::{
     calls::{Call, Reply},
-    requests::{Deletion, Request},
-    rooms::{MAX_PAGE, ParticipantPage, check_room},
+    labels::PersonalRows,
+    requests::{Deletion, Request, Response, Setting},
+    rooms::{BlockPage, MAX_PAGE, ParticipantPage, check_room},
 };
 
-use super::{OpenedBy, Store, caller, reading::charge_subscription};
+use super::{CALL_TIMEOUT, OpenedBy, Store, caller, reading::charge_subscription};
 use crate::app_port::{
     limits::RefusingRateLimit, refusal::Refusal, rights::Right, room_followers::RoomFollower, user::User,
 };
@@ -28,17 +30,8 @@ impl Store {
         let load = async || {
             let (mut after, mut cost) = (None, 0);
             loop {
-                let call = Call::Participations {
-                    person: user.name().to_owned(),
-                    after,
-                };
-                let rows = self
-                    .call(call, Instant::now(), &mut cost, Reply::participations)
-                    .await?;
-                after = rows
-                    .last()
-                    .filter(|_| rows.len() as u64 == MAX_PAGE)
-                    .map(|(room, _)| room.to_string());
+                let mut rows = self.personal_rows(user, after, &mut cost).await?;
+                after = rows.next_after.take();
                 follower.load(rows, after.is_none());
                 if after.is_none() {
                     // The user's next pages wait for this debt.
@@ -49,6 +42,67 @@ impl Store {
         };
         follower.loaded.get_or_try_init(load).await?;
         Ok(follower)
+    }
+
+    async fn personal_rows(
+        &self,
+        user: &User,
+        after: Option<String>,
+        cost: &mut u64,
+    ) -> Result<PersonalRows, Refusal> {
+        let began = Instant::now();
+        let person = user.name().to_owned();
+        let request = Request::Rows {
+            person: person.clone(),
+            after: after.clone(),
+        };
+        let place = self.place_for_call(false).await?;
+        match Box::pin(
+            self.client
+                .request_chat(request, began + CALL_TIMEOUT, cost, Response::rows),
+        )
+        .await
+        {
+            // Nodes of 0.5.0 have no settings.
+            Err(RequestError::OldNodes) => drop(place),
+            result => return result.map_err(|error| self.call_refusal(&error)),
+        }
+        let participations = self
+            .call(
+                Call::Participations { person, after },
+                began,
+                cost,
+                Reply::participations,
+            )
+            .await?;
+        let last = participations
+            .last()
+            .filter(|_| participations.len() as u64 == MAX_PAGE);
+        Ok(PersonalRows {
+            next_after: last.map(|(room, _)| room.to_string()),
+            participations,
+            settings: Vec::new(),
+        })
+    }
+
+    pub(crate) async fn set(&self, user: &User, mut setting: Setting) -> Result<bool, Refusal> {
+        user.try_consume(RefusingRateLimit::Messages)?;
+        setting.caller = caller(user, Right::Subscribe, &setting.channel)?;
+        let request = Request::Set(setting);
+        request.check()?;
+        self.change(user, request).await
+    }
+
+    pub(crate) async fn blocks(
+        &self,
+        user: &User,
+        after: Option<String>,
+        limit: u64,
+    ) -> Result<BlockPage, Refusal> {
+        user.try_consume(RefusingRateLimit::Reads)?;
+        let person = user.name().to_owned();
+        self.request_page(user, Request::Blocks { person, after, limit }, Response::blocks)
+            .await
     }
 
     pub(crate) async fn participants(
@@ -130,9 +184,7 @@ impl Store {
     async fn change(&self, user: &User, request: impl Into<Request>) -> Result<bool, Refusal> {
         let mut cost = 0;
         let changed = self
-            .request(request.into(), Instant::now(), &mut cost, |response| {
-                response.reply()?.changed()
-            })
+            .request(request.into(), Instant::now(), &mut cost, Response::changed)
             .await;
         user.account.spend_cost(cost, Instant::now());
         changed

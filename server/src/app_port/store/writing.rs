@@ -15,10 +15,11 @@ use wiber_protocol::{
     line::check_id,
 };
 
-use super::{CALL_TIMEOUT, Store, caller, too_large};
+use super::{Store, caller, checking::Checked, too_large};
 use crate::{
     app_figures,
     app_port::{
+        check::{Question, Turn},
         limits::RefusingRateLimit,
         refusal::Refusal,
         rights::{Right, is_conversation_of},
@@ -46,6 +47,7 @@ impl Store {
         channel: &str,
         SendOptions { id, seen, is_quiet }: SendOptions<'_>,
         data: &Data,
+        turn: &Turn,
     ) -> Result<Stored, Refusal> {
         let (allowance, bytes) = check_record(user, channel, id, data)?;
         let mut message = NewMessage {
@@ -57,7 +59,23 @@ impl Store {
             is_quiet,
             user: Some(allowance),
         };
-        let until = Instant::now() + CALL_TIMEOUT;
+        let question = Question {
+            call: if id.is_some() { "send" } else { "publish" },
+            channel,
+            user: user.name(),
+            id,
+            data,
+            encoding: data.encoding(),
+            offset: None,
+            quiet: is_quiet,
+        };
+        let until = match self
+            .check(user, &question, turn, || Call::Send(message.clone()).into())
+            .await?
+        {
+            Checked::Accepted(until) => until,
+            Checked::Repeated(stored) => return Ok(stored),
+        };
         let _place = self.place_for_call(true).await?;
         if let Some(stored) = self
             .store(user, Call::Send(message.clone()).into(), bytes, until)
@@ -81,18 +99,32 @@ impl Store {
     }
 
     /// Stores the user's edit or reaction.
-    pub(crate) async fn amend(&self, user: &User, mut amendment: Amendment) -> Result<Stored, Refusal> {
-        let data = match &amendment.action {
-            Action::Edit(data) => data,
-            Action::React(reacted) => &reacted.to_data(),
+    pub(crate) async fn amend(&self, user: &User, asked: &Amendment, turn: &Turn) -> Result<Stored, Refusal> {
+        let (call, data) = match &asked.action {
+            Action::Edit(data) => ("edit", data),
+            Action::React(reacted) => ("react", &reacted.to_data()),
         };
-        let (allowance, bytes) = check_record(user, &amendment.channel, Some(&amendment.id), data)?;
+        let (allowance, bytes) = check_record(user, &asked.channel, Some(&asked.id), data)?;
+        let mut amendment = asked.clone();
         amendment.person = Some(user.name().to_owned());
         amendment.id.insert_str(0, &id_prefix(user.name()));
         amendment.user = Some(allowance);
         let request = Request::Amend(amendment);
         request.check()?;
-        let until = Instant::now() + CALL_TIMEOUT;
+        let question = Question {
+            call,
+            channel: &asked.channel,
+            user: user.name(),
+            id: Some(&asked.id),
+            data,
+            encoding: data.encoding(),
+            offset: Some(asked.offset),
+            quiet: false,
+        };
+        let until = match self.check(user, &question, turn, || request.clone()).await? {
+            Checked::Accepted(until) => until,
+            Checked::Repeated(stored) => return Ok(stored),
+        };
         let _place = self.place_for_call(true).await?;
         self.store(user, request, bytes, until)
             .await?
@@ -125,7 +157,7 @@ impl Store {
     }
 
     /// Deducts a message from the user's budget and from the room of all users, or refuses it.
-    fn reserve(&self, user: &User, bytes: u64, is_new_topic: bool) -> Result<(), Refusal> {
+    pub(super) fn reserve(&self, user: &User, bytes: u64, is_new_topic: bool) -> Result<(), Refusal> {
         let room = self.free_capacity().ok_or_else(|| {
             self.log_and_refuse(&"no node's admin port reports its status", Refusal::UNAVAILABLE)
         })?;

@@ -107,6 +107,16 @@ fn a_line_names_the_client_behind_a_proxy_and_the_arguments_but_no_secret() {
 }
 
 #[test]
+fn the_line_of_a_report_lacks_its_reason() {
+    let home = start("json");
+    let operate = bearer(&home, "operate");
+    let report = r#"{"queue":"reports","channel":"r","offset":1,"user":"ada","reason":"private"}"#;
+    let head = [("authorization", &*operate)];
+    send_request(home.port, "POST", "/api/chat/report", &head, report);
+    assert_eq!(lines(&home, 1)[0]["details"], "queue=reports");
+}
+
+#[test]
 fn the_outcome_of_a_503_is_unknown() {
     let home = start("json");
     let operate = bearer(&home, "operate");

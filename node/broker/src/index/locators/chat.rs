@@ -27,6 +27,7 @@ use wiber_protocol::{
     chat::{
         message::{Event, EventKind, Reacted},
         op::{HEADER_QUIET, HEADER_SENDER, NOTICE_ID_PREFIX},
+        update::ChatRole,
     },
     codec::{Compact, DecodeError, Reader},
     put,
@@ -162,7 +163,9 @@ impl ChatRows {
         };
         // A quiet target has its run already. Runs must not lie within each other, because a search ends at the first
         // run that begins too late.
-        if let Some(event) = Event::of(record).filter(|_| record.extras().deletes_line) {
+        if record.extras().chat_role.as_deref() == Some(&ChatRole::DeletesLine)
+            && let Some(event) = Event::of(record)
+        {
             self.add_to_run(group(Group::QUIET), event.target, entry);
         }
         if record.header(HEADER_QUIET).is_some() {
@@ -237,10 +240,14 @@ impl ChatRows {
 }
 
 fn is_behind(record: &Record, offset: u64) -> bool {
-    record
-        .extras()
+    let extras = record.extras();
+    extras
         .seen()
         .is_some_and(|seen| seen.offset.saturating_add(1) < offset)
+        || matches!(
+            extras.chat_role.as_deref(),
+            Some(ChatRole::Imported { is_behind: true, .. })
+        )
 }
 
 /// Writes sorted chat rows, without those that others make needless.

@@ -8,13 +8,13 @@ use std::time::Duration;
 use tokio::{sync::OwnedSemaphorePermit, time::timeout};
 use wiber_protocol::{
     chat::{
-        calls::{Declined, NewMessage, Position},
+        calls::{Call, Declined, NewMessage, Position},
         conversation::side_of,
         message::{
             AMENDMENTS_FORMAT, Envelope, Event, EventKind, MAX_KEYS_OF_MESSAGE, MAX_KEYS_OF_PERSON, Reacted,
         },
         op::{AmendmentCheck, HEADER_SENDER},
-        requests::{Action, Amendment, Stored},
+        requests::{Action, Amendment, Request, Stored},
         rooms::Access,
     },
     jobs::Whereabouts,
@@ -26,7 +26,7 @@ use super::{
     extent::Extent,
     hidden::MAX_WRITE_ATTEMPTS,
     repeats::{Checked, Repeat},
-    sending::{Submitted, may_be_outdated, may_write},
+    sending::{Submitted, headers_of, may_be_outdated, may_write},
     summaries::cost_of,
 };
 use crate::replica::Replica;
@@ -124,6 +124,28 @@ impl Calls {
             .await
     }
 
+    /// Answers a record that repeats a stored one, and denies any other.
+    pub(super) async fn recognise(&self, request: Request, cost: &mut u64) -> Result<Stored, CallError> {
+        let Draft { message, headers } = match request {
+            Request::Call(Call::Send(message)) => Draft {
+                headers: headers_of(&message),
+                message,
+            },
+            Request::Amend(asked) => Draft::new(&asked, asked.person.as_deref().unwrap_or_default()),
+            _ => return Err(Declined::Denied.into()),
+        };
+        self.session.check_reader(&message.topic)?;
+        let replica = self.session.strong_replica().await?;
+        let checked = match remembered(&replica, &message).await? {
+            Some(checked) => checked,
+            None => self.recognise_or_deny(&replica, &message, cost).await?,
+        };
+        match checked {
+            Checked::Repeated(first) => first.answer(&message, &headers),
+            Checked::New(_) => Err(Declined::Denied.into()),
+        }
+    }
+
     /// Waits for the person's earlier reactions in the topic.
     async fn turn_to_react(&self, asked: &Amendment) -> Result<Option<OwnedSemaphorePermit>, Declined> {
         let (Action::React(_), Some(person)) = (&asked.action, &asked.person) else {
@@ -136,7 +158,6 @@ impl Calls {
     }
 
     async fn plan(&self, replica: &Replica, asked: &Amendment, cost: &mut u64) -> Result<Plan, CallError> {
-        let name = &asked.channel;
         let own = asked.person.as_ref().map(|person| Draft::new(asked, person));
         if let Some(draft) = &own
             && !may_write(replica, &draft.message)?
@@ -156,13 +177,8 @@ impl Calls {
         }
         let draft = own.unwrap_or_else(|| Draft::new(asked, author.unwrap_or_default()));
         let new = &draft.message;
-        let remembered = replica
-            .state
-            .read()
-            .message_status(&name.as_str().into(), &new.id);
-        if let Some(Whereabouts::Stored { offset }) = remembered {
-            let first = replica.load_offset(name, offset).await?;
-            return draft.repeated(first.map_or(Checked::deleted(offset), Checked::stored));
+        if let Some(first) = remembered(replica, new).await? {
+            return draft.repeated(first);
         }
         let seen = match self.search(replica, new, Repeat::Amendment, cost).await? {
             Checked::New(seen) => seen,
@@ -183,6 +199,19 @@ impl Calls {
         }
         Ok(Plan::Store(draft, check.into()))
     }
+}
+
+/// Returns the first copy of `new`, if the dedup window has its id.
+async fn remembered(replica: &Replica, new: &NewMessage) -> Result<Option<Checked>, CallError> {
+    let status = replica
+        .state
+        .read()
+        .message_status(&new.topic.as_str().into(), &new.id);
+    let Some(Whereabouts::Stored { offset }) = status else {
+        return Ok(None);
+    };
+    let first = replica.load_offset(&new.topic, offset).await?;
+    Ok(Some(first.map_or(Checked::deleted(offset), Checked::stored)))
 }
 
 /// Loads the message that an amendment is about. Also returns the log entry that created its topic.

@@ -2,108 +2,53 @@
 //! gateway names the queue any more. Each job moves [the queue's position](wiber_state::AppQueues), and `apply` refuses it if
 //! another node was faster.
 
-use std::{ops::ControlFlow, sync::Arc, time::Duration};
+mod due;
 
-use bytes::Bytes;
+use std::time::Duration;
+
 use tokio::time::timeout;
 use wiber_protocol::{
     chat::{
         calls::Declined,
-        message::{Envelope, EventKind},
-        op::{ANNOUNCEMENT_JOB, Advance, ChatChange, ChatOp, ChatOutcome, HEADER_QUIET},
+        op::{ChatChange, ChatOp, ChatOutcome, HEADER_QUIET, HISTORY_FORMAT},
+        update::ChatUpdate,
     },
     job::JobOptions,
     job_op::HEADER_CONTENT_TYPE,
     line::{PublishCommand, PublishOptions},
     rpc::PublishOutcome,
 };
-use wiber_state::{Committed, Query, Start};
+use wiber_state::State;
 
-use super::{CallError, Calls, hidden::outcomes_of, rooms::refusal, summaries::cost_of};
-use crate::{
-    delivery::released_results::JSON_CONTENT_TYPE,
-    read::{fetch::FetchError, visit::Direction},
-    replica::Replica,
-    rights::SubjectUse,
-    session::AccessError,
-};
+use self::due::{Announcement, collect};
+use super::{CallError, Calls, hidden::outcomes_of, rooms::refusal};
+use crate::{delivery::released_results::JSON_CONTENT_TYPE, rights::SubjectUse, session::AccessError};
 
 /// How long a call waits for a message, and then for another gateway's call. Together they stay well below the time after
 /// which a gateway gives up the connection that its users share.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 const MAX_WAIT_FOR_TURN: Duration = Duration::from_millis(200);
-/// One call reads records of at most this cost, so that large messages do not make it time out.
-const MAX_COST: u64 = 4_096;
 const MAX_JOBS: u64 = 512;
 
-struct Announcement {
-    lamport: u64,
-    advance: Advance,
-    body: Bytes,
-    is_quiet: bool,
-}
-
-/// The jobs that are due, and the moves over offsets that get none.
-#[derive(Default)]
-struct Due {
-    jobs: Vec<Announcement>,
-    passes: Vec<Advance>,
-    cost: u64,
-}
-
-impl Due {
-    fn is_empty(&self) -> bool {
-        self.jobs.is_empty() && self.passes.is_empty()
-    }
-
-    fn is_full(&self, limit: u64) -> bool {
-        (self.jobs.len() + self.passes.len()) as u64 >= limit || self.cost >= MAX_COST
-    }
-
-    /// Adds the messages from `next.from` to just before `next.to`, as far as there is room.
-    async fn add(&mut self, replica: &Replica, mut next: Advance, limit: u64) -> Result<(), FetchError> {
-        let channel = next.channel.clone();
-        let query = Query {
-            end: next.to,
-            created_index: Some(next.created),
-            ..Query::new(&channel, Start::AtLeast(next.from))
-        };
-        let mut visit = |message: Committed| {
-            self.cost += cost_of(&message);
-            let envelope = Envelope::from(&message.record);
-            if envelope
-                .event
-                .is_none_or(|event| event.kind != EventKind::Deleted)
-            {
-                let data = serde_json::json!({"channel": &*channel, "offset": message.offset, "user": envelope.person()});
-                self.jobs.push(Announcement {
-                    lamport: message.lamport,
-                    advance: Advance {
-                        to: message.offset + 1,
-                        ..next.clone()
-                    },
-                    body: data.to_string().into(),
-                    is_quiet: envelope.is_quiet,
-                });
-                next.from = message.offset + 1;
-            }
-            if !self.is_full(limit) {
-                return ControlFlow::Continue(());
-            }
-            next.to = message.offset + 1;
-            ControlFlow::Break(())
-        };
-        match replica.visit(query, Direction::Forwards, &mut visit).await {
-            Ok(()) => self.passes.extend((next.from < next.to).then_some(next)),
-            // The topic has been replaced, and has lost its position.
-            Err(FetchError::OutOfRange { .. }) => {}
-            Err(error) => return Err(error),
-        }
-        Ok(())
-    }
-}
-
 impl Calls {
+    pub(super) async fn announce_events(&self, queue: &str, limit: u64) -> Result<bool, CallError> {
+        self.session.rights.check_follow(">")?;
+        self.session.authorize(SubjectUse::publish(queue, None)).await?;
+        // A gateway's first call must see the format of a new cluster, or its first messages would get no events.
+        if limit == 0 {
+            match self.replica_with_updates().await {
+                Ok(_) | Err(CallError::Declined(Declined::NeedsUpdates)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let replica = self.replica()?;
+        let has_events = |state: &State| state.app_queues.has_events(queue);
+        if replica.log_format.current() >= HISTORY_FORMAT && !has_events(&replica.state.read()) {
+            self.update(queue, ChatUpdate::AnnounceEvents, has_events).await?;
+        }
+        self.announce(queue, limit).await
+    }
+
     /// Returns whether there was anything to do.
     pub(super) async fn announce(&self, queue: &str, limit: u64) -> Result<bool, CallError> {
         self.session.rights.check_follow(">")?;
@@ -111,7 +56,7 @@ impl Calls {
         self.replica_with_rooms().await?;
         let replica = self.session.confirmed_replica().await?;
         let mut changes = replica.watermarks.conversations.changed.subscribe();
-        let is_ready = |state: &wiber_state::State| state.app_queues.contains(queue) && state.is_queue(queue);
+        let is_ready = |state: &State| state.app_queues.contains(queue) && state.is_queue(queue);
         if !is_ready(&replica.state.read()) || limit == 0 {
             if !self.session.strong_replica().await?.state.read().is_queue(queue) {
                 return Err(Declined::NoQueue.into());
@@ -119,11 +64,10 @@ impl Calls {
             return self.change(queue, ChatChange::BeginAnnouncing, is_ready).await;
         }
         let is_due = || {
-            replica
-                .state
-                .read()
-                .app_queues
+            let queues = &replica.state.read().app_queues;
+            queues
                 .waiting(queue, "")
+                .chain(queues.emptied(queue, ""))
                 .next()
                 .is_some()
         };
@@ -170,10 +114,11 @@ impl Calls {
                 options: PublishOptions::default(),
             };
             let mut options = JobOptions::default();
-            options.name = Some(ANNOUNCEMENT_JOB.to_owned());
+            options.name = Some(job.name.to_owned());
             let mut message = writer.build_job_message(command, options).await?;
             message.set_body(job.body);
-            message.chat_op = Some(Box::new(ChatOp::Announce(job.advance)));
+            message.chat_op = job.advance.map(ChatOp::Announce).map(Box::new);
+            message.chat_role = job.role.map(Box::new);
             writer.publish(message);
         }
         if writer.is_empty() {
@@ -190,38 +135,4 @@ impl Calls {
                 outcome => Err(refusal(outcome)),
             })
     }
-}
-
-/// Goes round the topics with waiting messages, beginning after `last_topic`, so that a busy one starves no other.
-async fn collect(
-    replica: &Replica,
-    queue: &str,
-    last_topic: &mut Arc<str>,
-    limit: u64,
-) -> Result<Due, FetchError> {
-    let waiting: Vec<_> = {
-        let state = replica.state.read();
-        let earlier = (state.app_queues.waiting(queue, "")).take_while(|(name, _)| **name <= *last_topic);
-        let round = state.app_queues.waiting(queue, last_topic).chain(earlier);
-        let advances = round.filter_map(|(name, from)| {
-            let topic = state.topics.existing(name)?;
-            Some(Advance {
-                channel: name.clone(),
-                created: topic.created_index,
-                from,
-                to: topic.high_watermark + 1,
-            })
-        });
-        advances.take(usize::try_from(limit).unwrap_or(1)).collect()
-    };
-    let (mut due, mut failure) = (Due::default(), None);
-    for next in waiting {
-        if due.is_full(limit) {
-            break;
-        }
-        *last_topic = next.channel.clone();
-        // A topic that cannot be read must not hold up the others.
-        failure = failure.or(due.add(replica, next, limit).await.err());
-    }
-    failure.filter(|_| due.is_empty()).map_or(Ok(due), Err)
 }

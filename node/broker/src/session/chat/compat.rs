@@ -89,7 +89,10 @@ impl Calls {
         if matches!(request, Request::Call(Call::News { .. } | Call::Removal(_))) {
             self.session.refuse_old_gateway(Release::V0_5).await?;
         }
-        let mut response = self.serve(request, cost).await?;
+        let mut response = match self.serve(request, cost).await? {
+            Response::Labelled(_, reply) => reply.into(),
+            response => response,
+        };
         if let Response::Reply(Reply::News(changes)) = &mut response {
             changes.news.retain(|(news, _)| news.kind != NewsKind::Changed);
         }

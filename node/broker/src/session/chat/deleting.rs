@@ -10,6 +10,7 @@ use wiber_protocol::{
         op::{ChatOp, ChatOutcome, HEADER_QUIET, HISTORY_FORMAT, NOTICE_ID_HEX_DIGITS, NOTICE_ID_PREFIX},
         requests::Deletion,
         rooms::Access,
+        update::ChatRole,
     },
     record::Record,
     rpc::PublishOutcome,
@@ -91,9 +92,10 @@ impl Calls {
                 return Err(Declined::NoSuchMessage.into());
             }
             let mut notice = self.notice(&message, created);
-            notice.extras.get_or_insert_default().deletes_line = replica.log_format.current()
-                >= HISTORY_FORMAT
-                && message.record.header(HEADER_QUIET).is_none();
+            if replica.log_format.current() >= HISTORY_FORMAT && message.record.header(HEADER_QUIET).is_none()
+            {
+                notice.extras.get_or_insert_default().chat_role = Some(Box::new(ChatRole::DeletesLine));
+            }
             Ok(count_notices(self.session.commit_change(&replica, vec![notice]).await?)? > 0)
         };
         self.authorized(

@@ -118,11 +118,15 @@ impl Calls {
                 };
             }
             let (until, mut erased) = (Instant::now() + ERASURE_TIME, Erased::default());
+            let mut surveyed = "".into();
             loop {
                 let replica = self.session.strong_replica().await?;
+                // The survey comes first, because another erasure's survey can add rooms of this person.
                 erased.more = replica.log_format.current() >= PARTICIPANTS_FORMAT
                     && (self.erase_some_rows(&replica, person, &mut erased).await?
-                        || messages && self.erase_some_messages(&replica, person, &mut erased).await?);
+                        || messages
+                            && (self.survey_some(&replica, &mut surveyed).await?
+                                || self.erase_some_messages(&replica, person, &mut erased).await?));
                 if !erased.more || Instant::now() >= until {
                     return Ok(erased);
                 }
@@ -135,7 +139,7 @@ impl Calls {
         .await
     }
 
-    /// Returns false if the person is in no room and no block.
+    /// Returns false if the person is in no room and no block, and has no settings.
     async fn erase_some_rows(
         &self,
         replica: &Replica,
@@ -174,11 +178,18 @@ impl Calls {
             let Some(first) = rooms.peek().map(|(room, _)| *room) else {
                 return Ok(false);
             };
-            let found = rooms.find_map(|(room, offsets)| {
-                Some((room.clone(), offsets, state.topics.deletable(room)?.created_index))
-            });
-            found
-                .ok_or_else(|| NotStored::Refused(format!("the room {first} has the setting deny_delete")))?
+            let found =
+                rooms
+                    .filter(|(room, _)| !state.rooms.is_filling(room))
+                    .find_map(|(room, offsets)| {
+                        Some((room.clone(), offsets, state.topics.deletable(room)?.created_index))
+                    });
+            let obstacle = if state.rooms.is_filling(first) {
+                "is being imported; finish the import, or delete its topic"
+            } else {
+                "has the setting deny_delete"
+            };
+            found.ok_or_else(|| NotStored::Refused(format!("the room {first} {obstacle}")))?
         };
         let query = Query {
             end: offsets.end,

@@ -12,6 +12,7 @@ use wiber_protocol::chat::{
     calls::Changes,
     conversation::{MAX_AT_ONCE, people_of},
     people::{NewsKind, NewsPage, NewsPosition, REMOVALS_TOPIC},
+    requests::LabelledChanges,
     rooms::RoomChange,
 };
 use wiber_state::mutant::{self, Mutant};
@@ -35,7 +36,7 @@ impl Session {
     /// Returns the changes to conversations since the position `after`, and waits briefly if there are none. If `after`
     /// is `None`, returns only the current position.
     pub async fn news(&self, after: Option<NewsPosition>) -> Result<NewsPage, ReadError> {
-        let changes = self.changes(after).await?;
+        let changes = self.changes(after).await?.changes;
         Ok(NewsPage {
             // Released clients cannot read the kind `changed`.
             news: changes
@@ -55,7 +56,7 @@ impl Session {
         &self,
         after: Option<NewsPosition>,
         with_rows: bool,
-    ) -> Result<Changes, ReadError> {
+    ) -> Result<LabelledChanges, ReadError> {
         let mut changes = self.changes(after).await?;
         let replica = self.broker.serving_replica().map_err(AccessError::from)?;
         {
@@ -74,7 +75,7 @@ impl Session {
         Ok(changes)
     }
 
-    async fn changes(&self, after: Option<NewsPosition>) -> Result<Changes, ReadError> {
+    async fn changes(&self, after: Option<NewsPosition>) -> Result<LabelledChanges, ReadError> {
         self.rights.check_follow(">")?;
         let Some(after) = after else {
             let replica = self.strong_replica().await?;
@@ -86,13 +87,15 @@ impl Session {
             return Ok(Changes {
                 next,
                 ..Changes::default()
-            });
+            }
+            .into());
         };
         let replica = self.confirmed_replica().await?;
         let mut changes = replica.watermarks.conversations.changed.subscribe();
         let found = page(&replica, after).await?;
         let is_empty = found.news.is_empty()
             && found.events.is_empty()
+            && found.labels.events.is_empty()
             && found.removals.is_empty()
             && found.queues.is_empty()
             && !found.lost;
@@ -104,7 +107,8 @@ impl Session {
 }
 
 /// Describes the conversations and the rooms that have changed.
-async fn add_rows(replica: &Replica, changes: &mut Changes) -> Result<(), FetchError> {
+async fn add_rows(replica: &Replica, page: &mut LabelledChanges) -> Result<(), FetchError> {
+    let changes = &mut page.changes;
     let (of_conversations, of_rooms): (Vec<_>, Vec<_>) = changes
         .news
         .iter()
@@ -112,15 +116,23 @@ async fn add_rows(replica: &Replica, changes: &mut Changes) -> Result<(), FetchE
         .partition(|news| people_of(&news.channel).is_some());
     let conversations = of_conversations.iter().map(|news| news.channel.as_str().into());
     let blocks = (changes.events.iter()).filter(|event| matches!(event.change, RoomChange::Block { .. }));
+    let (labelled_conversations, labelled_rooms): (Vec<_>, Vec<_>) = page
+        .labels
+        .events
+        .iter()
+        .partition(|event| people_of(&event.topic).is_some());
     let names: BTreeSet<Arc<str>> = conversations
         .chain(blocks.map(|event| event.topic.clone()))
+        .chain(labelled_conversations.iter().map(|event| event.topic.clone()))
         .collect();
     let mut wanted = Vec::new();
+    let mut labels = Vec::new();
     for name in &names {
         match counts(replica, name, &mut 0).await {
             Ok(found) => wanted.extend(found.map(|(row, last)| {
                 let end = row.high_watermark;
                 changes.rows.push(row);
+                labels.extend(replica.state.read().rooms.label(name, last));
                 WantedLine {
                     topic: name,
                     offset: last.unwrap_or(0),
@@ -138,9 +150,15 @@ async fn add_rows(replica: &Replica, changes: &mut Changes) -> Result<(), FetchE
         .iter()
         .map(|event| (event.topic.clone(), event.end))
         .collect();
-    for news in of_rooms {
-        let end = ends.entry(news.channel.as_str().into()).or_default();
-        *end = news.offset.max(*end);
+    let shrunk = of_rooms
+        .iter()
+        .map(|news| (news.channel.as_str().into(), news.offset));
+    let labelled = labelled_rooms
+        .iter()
+        .map(|event| (event.topic.clone(), event.end));
+    for (name, offset) in shrunk.chain(labelled) {
+        let end = ends.entry(name).or_default();
+        *end = offset.max(*end);
     }
     for (name, &end) in &ends {
         yield_if_slice_used().await;
@@ -151,6 +169,7 @@ async fn add_rows(replica: &Replica, changes: &mut Changes) -> Result<(), FetchE
             .is_some_and(|topic| topic.created_index <= changes.next.log_index);
         if let Some((room, last)) = state.room_summary(name, 0, end).filter(|_| is_same) {
             changes.rooms.push(room);
+            labels.extend(state.rooms.label(name, last));
             wanted.push(WantedLine {
                 topic: name,
                 offset: last.unwrap_or(0),
@@ -158,6 +177,8 @@ async fn add_rows(replica: &Replica, changes: &mut Changes) -> Result<(), FetchE
             });
         }
     }
+    labels.sort_unstable_by(|one, other| one.topic.cmp(&other.topic));
+    page.labels.chats = labels;
     let mut lines = match last_lines(replica, &wanted, &mut 0).await {
         Ok(lines) => lines.into_iter().map(Some).collect(),
         // Load each line separately, so that an unreadable message removes only its own row from the news.
@@ -177,7 +198,7 @@ async fn add_rows(replica: &Replica, changes: &mut Changes) -> Result<(), FetchE
     Ok(())
 }
 
-async fn page(replica: &Replica, after: NewsPosition) -> Result<Changes, FetchError> {
+async fn page(replica: &Replica, after: NewsPosition) -> Result<LabelledChanges, FetchError> {
     let after_index = after
         .log_index
         .saturating_sub(mutant::is_broken(Mutant::NewsRepeated).into());

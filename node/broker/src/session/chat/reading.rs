@@ -191,26 +191,50 @@ impl Calls {
         (query.after, query.limit) = (after, limit);
         let mut listed = Walk::new(&self.session, &replica, &query.person, Some(listable));
         listed.add_rooms().await;
-        let mut unread = listed.only_unread();
+        let unread = listed.only_unread();
         let (topics, next_after) = listed.page(&query).await;
         let rows = rows_of(&replica, &query.person, &topics, cost).await?;
-        // Until the markers have moved into rows, each must be read from the log. So only the newest conversations count.
-        let has_rows = replica.log_format.current() >= PARTICIPANTS_FORMAT && !replica.has_old_markers();
-        let mut unread_total = 0;
-        for _ in 0..if has_rows { u64::MAX } else { MAX_CONVERSATIONS } {
-            let Some((_, topic)) = unread.next().await.filter(|_| unread_total < MAX_UNREAD_TOTAL) else {
-                break;
-            };
-            unread_total += unread_of(&replica, &query.person, &topic, cost).await?;
-            *cost += 2 * u64::from(!has_rows);
-        }
-        *cost += listed.cost() + unread.cost();
+        *cost += listed.cost();
         Ok(ListPage {
             rows,
             next_after,
-            unread_total: unread_total.min(MAX_UNREAD_TOTAL),
+            unread_total: sum_unread(&replica, &query.person, unread, cost).await?,
         })
     }
+
+    pub(super) async fn unread_total(&self, person: &str, cost: &mut u64) -> Result<u64, CallError> {
+        // With fewer rights, the total would silently lack chats.
+        self.session.rights.check_follow(">")?;
+        let replica = self.session.strong_replica().await?;
+        let _turn = self.turn_to_read(&self.page_turns).await?;
+        let listable = Listable {
+            has_sorted: true,
+            ..Listable::default()
+        };
+        let mut listed = Walk::new(&self.session, &replica, person, Some(&listable));
+        listed.add_rooms().await;
+        sum_unread(&replica, person, listed.only_unread(), cost).await
+    }
+}
+
+async fn sum_unread(
+    replica: &Replica,
+    person: &str,
+    mut unread: Walk<'_>,
+    cost: &mut u64,
+) -> Result<u64, CallError> {
+    // Until the markers have moved into rows, each must be read from the log. So only the newest conversations count.
+    let has_rows = replica.log_format.current() >= PARTICIPANTS_FORMAT && !replica.has_old_markers();
+    let mut total = 0;
+    for _ in 0..if has_rows { u64::MAX } else { MAX_CONVERSATIONS } {
+        let Some((_, topic)) = unread.next().await.filter(|_| total < MAX_UNREAD_TOTAL) else {
+            break;
+        };
+        total += unread_of(replica, person, &topic, cost).await?;
+        *cost += 2 * u64::from(!has_rows);
+    }
+    *cost += unread.cost();
+    Ok(total.min(MAX_UNREAD_TOTAL))
 }
 
 /// Returns whether a record is an edit or a reaction of a message that is hidden, because it is at or below `floor`.

@@ -31,8 +31,12 @@ use crate::replica::Replica;
 
 /// A search reads records up to this cost: 10,000 short messages, or 10 MiB. It then asks the locators, which know only a
 /// first copy with the same `seen`.
-fn max_search_cost() -> u64 {
-    if mutant::has_tiny_steps() { 16 } else { 10_000 }
+fn max_search_cost(kind: Repeat) -> u64 {
+    if mutant::has_tiny_steps() && kind != Repeat::OldMessage {
+        16
+    } else {
+        10_000
+    }
 }
 /// A search that takes longer is declined for now. Its caller would otherwise give up, and revoke a connection that
 /// all users share.
@@ -230,7 +234,7 @@ impl Calls {
         }
         let _turn = self.turn_to_read(&self.search_turns).await?;
         let first = sent.start.max(extent.log_start_offset);
-        let mut query = extent.query(Start::At(first), max_search_cost() + 1);
+        let mut query = extent.query(Start::At(first), max_search_cost(kind) + 1);
         // If the first copy is deleted, its notice can lie anywhere after it.
         let has_gap = *stored < sent.end.saturating_sub(first);
         let may_have_notice = has_gap
@@ -244,7 +248,7 @@ impl Calls {
         if !may_have_notice {
             query.end = sent.end;
         }
-        let max_cost = *cost + max_search_cost();
+        let max_cost = *cost + max_search_cost(kind);
         let mut found = None;
         let mut visit = |stored: Committed| {
             *cost += cost_of(&stored);

@@ -6,8 +6,12 @@ use wiber_protocol::{
     chat::{
         calls::Declined,
         conversation::topic_of,
-        op::{ChatChange, ChatOp, ChatOutcome, PARTICIPANTS_FORMAT},
-        rooms::{Grant, ListedRoom, MAX_PAGE, Participant, ParticipantPage, Participation, Right, RoomPage},
+        op::{ChatChange, ChatOp, ChatOutcome, HISTORY_FORMAT, PARTICIPANTS_FORMAT},
+        rooms::{
+            BlockPage, Grant, ListedRoom, MAX_PAGE, Participant, ParticipantPage, Participation, Right,
+            RoomPage,
+        },
+        update::ChatUpdate,
     },
     record::Record,
     rpc::PublishOutcome,
@@ -24,13 +28,14 @@ use crate::{
 };
 
 /// This many rows cost a user as much as one record.
-const ROWS_PER_COST: u64 = 8;
+pub(super) const ROWS_PER_COST: u64 = 8;
 
 /// Returns the error for a change that `apply` has refused, or whose outcome is unknown.
 pub(super) fn refusal(outcome: PublishOutcome) -> CallError {
     let at_limit = |reason: &str| NotStored::AtLimit(reason.to_owned()).into();
     match outcome {
         PublishOutcome::Chat(ChatOutcome::Refused(refusal)) => Declined::Refused(refusal).into(),
+        PublishOutcome::Chat(ChatOutcome::Denied) => Declined::Denied.into(),
         PublishOutcome::NeedsFormat(_) => Declined::NeedsFormat.into(),
         PublishOutcome::DeleteDenied => Declined::DeleteDenied.into(),
         PublishOutcome::NoSuchGroup => Declined::NoQueue.into(),
@@ -43,7 +48,7 @@ pub(super) fn refusal(outcome: PublishOutcome) -> CallError {
     }
 }
 
-fn page_size(limit: u64) -> usize {
+pub(super) fn page_size(limit: u64) -> usize {
     usize::try_from(limit.clamp(1, MAX_PAGE)).unwrap_or(1)
 }
 
@@ -126,11 +131,38 @@ impl Calls {
         is_moot: impl Fn(&State) -> bool,
     ) -> Result<bool, CallError> {
         let replica = self.replica_with_rooms().await?;
+        self.commit_unless_moot(&replica, self.change_record(topic, change), is_moot)
+            .await
+    }
+
+    /// Returns the replica, if the cluster has a log format with [`ChatUpdate`].
+    pub(super) async fn replica_with_updates(&self) -> Result<Arc<Replica>, CallError> {
+        self.replica_in_format(HISTORY_FORMAT, Declined::NeedsUpdates)
+            .await
+    }
+
+    /// Like [`Self::change`].
+    pub(super) async fn update(
+        &self,
+        topic: &str,
+        update: ChatUpdate,
+        is_moot: impl Fn(&State) -> bool,
+    ) -> Result<bool, CallError> {
+        let replica = self.replica_with_updates().await?;
+        let record = self.session.broker.stamper().chat_update(topic, update);
+        self.commit_unless_moot(&replica, record, is_moot).await
+    }
+
+    async fn commit_unless_moot(
+        &self,
+        replica: &Replica,
+        record: Record,
+        is_moot: impl Fn(&State) -> bool,
+    ) -> Result<bool, CallError> {
         if is_moot(&replica.state.read()) && is_moot(&self.session.strong_replica().await?.state.read()) {
             return Ok(false);
         }
-        let records = vec![self.change_record(topic, change)];
-        match self.session.commit_change(&replica, records).await?[0] {
+        match self.session.commit_change(replica, vec![record]).await?[0] {
             PublishOutcome::Chat(ChatOutcome::Changed(has_changed)) => Ok(has_changed),
             PublishOutcome::NoMemory => Err(NotStored::NoMemory(self.session.memory_refusal()).into()),
             outcome => Err(refusal(outcome)),
@@ -222,6 +254,24 @@ impl Calls {
         let action = if holds { "block user" } else { "unblock user" };
         self.authorized(&topic, is_own, (action, &format!("by={blocker}")), changing)
             .await
+    }
+
+    pub(super) async fn blocks(
+        &self,
+        person: &str,
+        after: Option<&str>,
+        limit: u64,
+        cost: &mut u64,
+    ) -> Result<BlockPage, CallError> {
+        self.session.rights.check_follow(">")?;
+        let replica = self.session.strong_replica().await?;
+        let state = replica.state.read();
+        let mut names = state.rooms.blocked_by(person, after).map(ToString::to_string);
+        let mut page = BlockPage::default();
+        page.blocks = names.by_ref().take(page_size(limit)).collect();
+        page.next_after = names.next().and(page.blocks.last()).cloned();
+        *cost += page.blocks.len() as u64 / ROWS_PER_COST;
+        Ok(page)
     }
 
     pub(super) async fn participants(

@@ -54,6 +54,20 @@ async fn unloaded(
     let Some((mut row, last)) = found else {
         return Ok(None);
     };
+    {
+        let state = replica.state.read();
+        // An import's markers come last. Until then, no badge may count the old messages.
+        if state.rooms.is_filling(name) {
+            return Ok(None);
+        }
+        let settings = state.rooms.settings(name, person);
+        if let Some(label) = state
+            .rooms
+            .label(name, settings.and_then(|_| state.last_line(name)))
+        {
+            label.apply(settings, &mut row);
+        }
+    }
     row.unread = replica
         .count_unread(name, &[(person, row.read)], row.high_watermark, cost)
         .await?[0];

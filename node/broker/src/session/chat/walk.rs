@@ -100,7 +100,26 @@ impl<'a> Walk<'a> {
         self.visited * STEP_COST / STEP as u64
     }
 
+    /// A user's walk leaves out what they have hidden. A walk over what is unread also leaves out what is muted.
     pub(crate) async fn next(&mut self) -> Option<Place> {
+        loop {
+            let place = self.next_of_all().await?;
+            let state = self.replica.state.read();
+            let is_left_out = state
+                .rooms
+                .settings(&place.1, self.person)
+                .is_some_and(|settings| {
+                    self.only_unread && settings.muted
+                        || (self.only_unread || self.listable.is_some())
+                            && state.is_hidden_row(&place.1, self.person)
+                });
+            if !is_left_out {
+                return Some(place);
+            }
+        }
+    }
+
+    async fn next_of_all(&mut self) -> Option<Place> {
         if self.found.is_none() {
             self.found = self.next_conversation().await;
         }

@@ -512,6 +512,17 @@ fn deleted_messages_that_stay_or_return_are_detected() {
 }
 
 #[test]
+fn settings_that_a_checkpoint_forgets_are_detected() {
+    assert_detected_as(Mutant::SettingsNotSaved, "the settings of");
+}
+
+#[test]
+fn a_message_that_leaves_without_a_job_is_detected() {
+    assert_detected_as(Mutant::EmptiedUntold, "no job tells");
+    assert_detected_as(Mutant::ErasureUntold, "no job tells");
+}
+
+#[test]
 fn a_deleted_room_that_opens_to_tokens_is_detected() {
     assert_detected_as(Mutant::DeletedRoomOpens, "being a room");
     assert_detected_as(Mutant::ClosedNameNotSaved, "being a room");

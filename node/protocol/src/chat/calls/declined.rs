@@ -40,6 +40,14 @@ pub enum Declined {
     TooManyReactions,
     #[error("a person edits only their own messages")]
     ForeignMessage,
+    #[error(
+        "titles, settings, reports, exports and imports of chats need log format 8: run `wiber switch-format`"
+    )]
+    NeedsUpdates,
+    #[error("the conversation has no message yet")]
+    NoSuchChat,
+    #[error("`after` is the `next_after` of the previous page")]
+    BadCursor,
 }
 
 impl Declined {
@@ -48,7 +56,9 @@ impl Declined {
         match self {
             Self::Denied | Self::ForeignMessage => "not_permitted",
             Self::LostPosition | Self::CannotTell => "unknown_seen",
-            Self::NeedsFormat | Self::NeedsAmendments => "needs_upgrade",
+            Self::NoSuchChat => "no_such_chat",
+            Self::BadCursor => "bad_cursor",
+            Self::NeedsFormat | Self::NeedsAmendments | Self::NeedsUpdates => "needs_upgrade",
             Self::TooManyReactions => "too_many_reactions",
             Self::NeedsTopic | Self::NeedsSearch | Self::Overloaded => "unavailable",
             Self::NotARoom => "not_a_room",
@@ -74,6 +84,6 @@ wire! { Compact:
     enum Declined {
         0 => Denied, 1 => LostPosition, 2 => CannotTell, 3 => NeedsTopic, 4 => NeedsSearch, 5 => NeedsFormat, 6 => Overloaded,
         7 => NotARoom, 8 => NoSuchMessage, 9 => DeleteDenied, 10 => NoQueue, 11 => Refused(refusal), 12 => NeedsAmendments,
-        13 => TooManyReactions, 14 => ForeignMessage,
+        13 => TooManyReactions, 14 => ForeignMessage, 15 => NeedsUpdates, 16 => NoSuchChat, 17 => BadCursor,
     }
 }

@@ -1,16 +1,16 @@
 //! Reads a request from its name and its arguments in JSON, for the users' port and for the line `CALL`.
 
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{Action, Amendment, DEFAULT_MESSAGES, MessagesQuery, Request, Window};
+use super::{
+    Action, Amendment, DEFAULT_MESSAGES, MessagesQuery, Request, Window, backend_arguments,
+    json::parse_arguments,
+};
 use crate::{
     chat::{data::Data, message::Reacted},
     line::LineError,
 };
-
-/// Error texts are truncated to this length, because they can quote the client's input.
-const MAX_ERROR_CHARS: usize = 200;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -51,19 +51,6 @@ struct Messages {
 }
 
 type Parsed = Result<Request, Box<dyn std::error::Error>>;
-
-/// Reads the arguments of a call. An error begins with the key that is wrong.
-pub fn parse_arguments<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(json).map_err(|error| {
-        let located =
-            serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(json));
-        let text = match located {
-            Err(located) if error.to_string().starts_with("invalid") => located.to_string(),
-            _ => error.to_string(),
-        };
-        format!("{text:.MAX_ERROR_CHARS$}")
-    })
-}
 
 fn edit(json: &[u8]) -> Parsed {
     let call: Edit = parse_arguments(json)?;
@@ -118,7 +105,7 @@ impl Request {
             "edit" => edit(arguments),
             "react" => react(arguments),
             "messages" => messages(arguments),
-            _ => return None,
+            _ => return backend_arguments::parse(name, arguments),
         };
         Some(parsed.map_err(|error| error.to_string()))
     }

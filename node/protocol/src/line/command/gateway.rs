@@ -4,7 +4,7 @@ use super::words::next_word;
 use crate::line::error::LineError;
 
 const USAGE_REFUSING: LineError =
-    LineError::Usage("REFUSING disk|topics|unavailable|connections|rights|memory");
+    LineError::Usage("REFUSING disk|topics|unavailable|connections|rights|memory|check");
 
 /// Why a gateway refuses all users of an application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,6 +16,7 @@ pub enum UserOutage {
     Connections,
     Rights,
     Memory,
+    Check,
 }
 
 impl UserOutage {
@@ -26,6 +27,7 @@ impl UserOutage {
         Self::Connections,
         Self::Rights,
         Self::Memory,
+        Self::Check,
     ];
 
     /// Returns the name in `REFUSING` and in the metrics.
@@ -37,6 +39,7 @@ impl UserOutage {
             Self::Connections => "connections",
             Self::Rights => "rights",
             Self::Memory => "memory",
+            Self::Check => "check",
         }
     }
 
@@ -66,6 +69,10 @@ impl UserOutage {
             Self::Memory => {
                 "no user can begin a conversation or join a room, because a node is short of memory; give that \
                  node more memory or delete topics"
+            }
+            Self::Check => {
+                "a gateway refuses all messages of users, because the backend of its --app-check does not answer as \
+                 it must; the gateway's log has the cause"
             }
         }
     }

@@ -157,6 +157,26 @@ class Conversation:
     unread: int
     last: LastMessage | None
 
+    @property
+    def data(self) -> Any:
+        """A room's data, such as its title, or `None`."""
+        return vars(self).get("_data")
+
+    @property
+    def muted(self) -> bool:
+        """Whether the person has muted the row."""
+        return bool(vars(self).get("_muted"))
+
+    @property
+    def hidden(self) -> bool:
+        """Whether the person has hidden the row since its last message."""
+        return bool(vars(self).get("_hidden"))
+
+    @property
+    def own(self) -> Any:
+        """What the application keeps for this person and row, or `None`."""
+        return vars(self).get("_own")
+
 
 @dataclass(frozen=True)
 class Participant:
@@ -208,7 +228,7 @@ def conversation_of(row: dict[str, Any]) -> Conversation:
     if last:
         released = LastMessage(last["offset"], last["sender"], last["text"], _time_of(last["at_ms"]))
         last = _extended(released, data=data_of(last), edited=_edited_of(last))
-    return Conversation(
+    conversation = Conversation(
         topic=row["topic"],
         is_room=is_room,
         other=None if is_room else row["with"],
@@ -221,6 +241,7 @@ def conversation_of(row: dict[str, Any]) -> Conversation:
         unread=row["unread"],
         last=last,
     )
+    return _extended(conversation, **{name: row[name] for name in ("data", "muted", "hidden", "own") if name in row})
 
 
 def message_of(record: Record) -> ChatMessage:

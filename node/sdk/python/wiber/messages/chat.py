@@ -36,6 +36,8 @@ _RIGHTS: tuple[Right, ...] = get_args(Right)
 _MAX_OFFSET = 2**64 - 1
 #: The largest page of conversations that a node returns.
 _MAX_CONVERSATIONS = 200
+#: The default of an argument for which `None` is a value.
+_KEEP: Any = object()
 
 
 class Chat:
@@ -260,6 +262,91 @@ class Chat:
     rooms = blocking(arooms)
 
     @on_loop
+    async def aset_room_data(self, room: str, data: Any) -> bool:
+        """Gives a room up to 1 KiB of JSON, such as a title, and makes the topic a room. `None` removes the data.
+        Returns `False` if nothing has changed.
+        """
+        return await self._call_has_changed("set_room", {"room": _json(one_topic(room)), "data": _json_of(room, data)})
+
+    set_room_data = blocking(aset_room_data)
+
+    @on_loop
+    async def aroom_data(self, room: str) -> Any:
+        """Returns what `set_room_data` has stored, or `None`."""
+        return (await self._read(_call("room", {"room": _json(one_topic(room))}))).document["data"]
+
+    room_data = blocking(aroom_data)
+
+    @on_loop
+    async def aset_chat(
+        self, topic: str, person: str, *, muted: bool | None = None, hidden: bool | None = None, own: Any = _KEEP
+    ) -> bool:
+        """Changes a person's settings for one row of their list. Returns `False` if nothing has changed.
+
+        Args:
+            muted: The row keeps its `unread`, but does not add to `unread_total`. Default: as before.
+            hidden: The row leaves the user's own list and the total until the next message. Default: as before.
+            own: Up to 256 bytes of JSON for your application. `None` removes them. Default: as before.
+        """
+        keys = _keys(topic, user=person, epoch=None)
+        for name, value in ("muted", muted), ("hidden", hidden):
+            if value is not None:
+                keys[name] = _json(_flag(value, name))
+        if own is not _KEEP:
+            keys["own"] = _json_of(topic, own)
+        return await self._call_has_changed("set", keys)
+
+    set_chat = blocking(aset_chat)
+
+    @on_loop
+    async def aunread_total(self, person: str) -> int:
+        """Returns the number for a person's badge: the unread messages outside muted and hidden rows, up to 1,000."""
+        answer = await self._read(_call("unread_total", {"user": _json(check_person(person))}))
+        return int(answer.document["unread_total"])
+
+    unread_total = blocking(aunread_total)
+
+    @on_loop
+    async def areport(
+        self, topic: str, offset: int, person: str, reason: str, *, queue: str, epoch: str | None = None
+    ) -> bool:
+        """Adds a job named `report` with all versions of a message that `person` can see. Returns `False` if their
+        report of this version is in the queue already.
+
+        Args:
+            queue: The name of a queue that has been declared.
+            epoch: The `epoch` of the page from which `offset` comes. Default: any history.
+        """
+        keys = _keys(topic, user=person, epoch=epoch, offset=offset)
+        answer = await self._change(_call("report", {**keys, "reason": _json(reason), "queue": _json(queue)}))
+        return not answer.document["duplicate"]
+
+    report = blocking(areport)
+
+    @on_loop
+    async def aexport(self, *, user: str | None = None, after: str | None = None) -> Page[dict[str, Any]]:
+        """Returns a page of the lines that `wiber chats export` writes. A page can be empty although more follow.
+
+        Args:
+            user: Exports only what this person can see. Default: everything.
+            after: The `next_after` of the previous page. Default: the first page.
+        """
+        keys = {"user": _json(None if user is None else check_person(user)), "after": _json(after)}
+        page = (await self._read(_call("export", keys))).document
+        return Page(page["lines"], page["next_after"])
+
+    export = blocking(aexport)
+
+    @on_loop
+    async def ablocks(self, person: str, *, after: str | None = None, limit: int = 100) -> Page[str]:
+        """Returns up to 1,000 names of those whom `person` blocks, sorted."""
+        keys = {"user": _json(check_person(person)), "after": _json(after), "limit": _json(_number(limit))}
+        page = (await self._read(_call("blocks", keys))).document
+        return Page(page["blocks"], page["next_after"])
+
+    blocks = blocking(ablocks)
+
+    @on_loop
     async def ablock(self, person: str, other: str) -> bool:
         """Stops `other` from writing to `person`, except in rooms. Returns `False` if `other` was blocked already."""
         return await self._has_changed("BLOCK", _person(person), _person(other))
@@ -363,6 +450,9 @@ class Chat:
     async def _has_changed(self, *words: object) -> bool:
         return (await self._change(line(*words))).words[2] == "true"
 
+    async def _call_has_changed(self, name: str, keys: dict[str, bytes]) -> bool:
+        return (await self._change(_call(name, keys))).words[2] == "true"
+
     async def _change(self, command: bytes) -> Answer:
         return await (self._client or default_client())._cluster.ask(command, changes=True)
 
@@ -413,7 +503,7 @@ def _json(value: object) -> bytes:
 
 
 def _json_of(topic: str, data: Any) -> bytes:
-    if isinstance(data, str):
+    if data is None or isinstance(data, str):
         return _json(data)
     kind, body = encoded(data, f"the data for {topic}")
     if kind != JSON_TYPE:

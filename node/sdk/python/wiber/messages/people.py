@@ -18,7 +18,7 @@ _MAX_TOPIC_BYTES = 249
 #: The control characters that are not white space.
 _CONTROL = re.compile(r"[\x00-\x08\x0e-\x1f\x7f-\x84\x86-\x9f]")
 #: The calls of the users' port that a token must name.
-UserCall = Literal["participants", "leave", "block", "unblock", "delete", "edit", "react"]
+UserCall = Literal["participants", "leave", "block", "unblock", "delete", "edit", "react", "set", "blocks", "report"]
 
 
 def user_token(

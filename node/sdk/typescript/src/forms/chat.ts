@@ -30,6 +30,27 @@ export interface MessageJob {
   user: string | null;
 }
 
+/** The data of the jobs of `--app-events`, by their names. `offset` is always that of the message. */
+export interface ChatEvents {
+  message: MessageJob;
+  /** `record` is the offset of the edit itself. */
+  edited: MessageJob & { record: number };
+  /** `record` is the offset of the reaction itself. */
+  reacted: MessageJob & { record: number };
+  deleted: Omit<MessageJob, "user">;
+  /** All messages below the offset `before` are gone. */
+  emptied: { channel: string; before: number };
+}
+
+/** The data of a job of the gateway's `--app-reports`. The job's name is "report", and `user` has sent the message. */
+export interface ReportJob extends MessageJob {
+  reporter: string;
+  reason: string;
+  /** Oldest first. `time` is in Unix milliseconds. A version that is `cut` has only its beginning, as a text. */
+  versions: { time: number; data: unknown; encoding?: "base64"; cut?: true }[];
+  versions_missing?: true;
+}
+
 /** A message of a conversation or a room, or the notice of a deletion. Nothing checks that `data` is a `Data`. */
 export interface ChatMessage<Data = unknown> {
   topic: string;
@@ -125,6 +146,14 @@ export interface Conversation {
   readByOther: number | null;
   unread: number;
   last: LastMessage | null;
+  /** A room's data, such as its title. This key and the next three are there only if they are set. */
+  data?: unknown;
+  /** Whether the person has muted the row. */
+  muted?: boolean;
+  /** Whether the person has hidden the row since its last message. */
+  hidden?: boolean;
+  /** What the application keeps for this person and row. */
+  own?: unknown;
 }
 
 /** A person in a room. */
@@ -163,7 +192,10 @@ export function participantOf({ user, allow, history, joined_after, read }: Part
 }
 
 /** @internal */
-export interface ConversationFields {
+export const LABELS = ["data", "muted", "hidden", "own"] as const;
+
+/** @internal */
+export interface ConversationFields extends Pick<Conversation, (typeof LABELS)[number]> {
   topic: string;
   with: string;
   room?: boolean;
@@ -195,6 +227,7 @@ export function conversationOf({ room = false, last, ...row }: ConversationField
     readByOther: room ? null : row.read_by_other,
     unread: row.unread,
     last: last ? lastMessageOf(last) : null,
+    ...Object.fromEntries(LABELS.filter((name) => name in row).map((name) => [name, row[name]])),
   };
 }
 

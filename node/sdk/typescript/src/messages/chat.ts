@@ -72,6 +72,15 @@ export interface ParticipantOptions {
   history?: Participant["history"];
 }
 
+export interface ChatSettings {
+  /** A muted row keeps its `unread`, but does not add to `unreadTotal`. The default keeps the setting. */
+  muted?: boolean;
+  /** A hidden row leaves the user's own list and the total until the next message. The default keeps the setting. */
+  hidden?: boolean;
+  /** Up to 256 bytes of JSON for your application. `null` removes them. The default keeps them. */
+  own?: unknown;
+}
+
 export interface PageOptions {
   /** The `nextAfter` of the previous page. The default is the first page. */
   after?: string | null;
@@ -155,7 +164,7 @@ export class Chat {
       around: optional(around),
     };
     const keys = { channel: oneTopic(topic), user: anyone(user), epoch, ...window };
-    const answer = await this.#read(`CALL messages ${JSON.stringify(keys)}\n`);
+    const answer = await this.#read(call("messages", keys));
     return messagePageOf(answer.document<MessagePageFields>()) as MessagePage<Data>;
   }
 
@@ -244,6 +253,70 @@ export class Chat {
       })),
       nextAfter: page.next_after,
     };
+  }
+
+  /**
+   * Gives a room up to 1 KiB of JSON, such as a title, and makes the topic a room. `null` removes the data. Returns
+   * `false` if nothing has changed.
+   */
+  async setRoomData(room: string, data: unknown): Promise<boolean> {
+    const keys = `{"room":${JSON.stringify(oneTopic(room))},"data":${jsonOf(room, data)}}`;
+    return (await this.#change(`CALL set_room ${keys}\n`)).word(2) === "true";
+  }
+
+  /** Returns what `setRoomData` has stored, or `null`. Nothing checks that it is a `Data`. */
+  async roomData<Data = unknown>(room: string): Promise<Data | null> {
+    return (await this.#read(call("room", { room: oneTopic(room) }))).document<{ data: Data | null }>().data;
+  }
+
+  /** Changes a person's settings for one row of their list. Returns `false` if nothing has changed. */
+  async setChat(topic: string, person: string, settings: ChatSettings): Promise<boolean> {
+    const { muted, hidden, own, ...others } = anObject(settings);
+    refuseOthers(others, "the settings of a chat");
+    const keys = { channel: oneTopic(topic), user: anyone(person), muted, hidden, own };
+    return (await this.#change(call("set", keys))).word(2) === "true";
+  }
+
+  /** Returns the number for a person's badge: their unread messages outside muted and hidden rows, up to 1,000. */
+  async unreadTotal(person: string): Promise<number> {
+    const answer = await this.#read(call("unread_total", { user: anyone(person) }));
+    return answer.document<{ unread_total: number }>().unread_total;
+  }
+
+  /**
+   * Adds a job named "report" with all versions of a message that `person` can see. `queue` must have been declared.
+   * Returns `false` if their report of this version is in the queue already.
+   */
+  async report(
+    topic: string,
+    offset: number,
+    person: string,
+    reason: string,
+    options: { queue: string } & Pick<ChangeOptions, "epoch">,
+  ): Promise<boolean> {
+    const { queue, epoch, ...others } = anObject(options);
+    refuseOthers(others, "a report");
+    const keys = { channel: oneTopic(topic), offset: whole(offset), user: anyone(person), reason, queue, epoch };
+    return !(await this.#change(call("report", keys))).document<{ duplicate: boolean }>().duplicate;
+  }
+
+  /**
+   * Returns a page of the lines that `wiber chats export` writes: everything, or what `user` can see. A page can be
+   * empty although more follow.
+   */
+  async export(options: { user?: string } & Pick<PageOptions, "after"> = {}): Promise<Page<Record<string, unknown>>> {
+    const { user, after, ...others } = anObject(options);
+    refuseOthers(others, "an export");
+    const answer = await this.#read(call("export", { user: anyone(user), after }));
+    const page = answer.document<Paged & { lines: Record<string, unknown>[] }>();
+    return { items: page.lines, nextAfter: page.next_after };
+  }
+
+  /** Returns up to 1,000 names of those whom `person` blocks, sorted. */
+  async blocks(person: string, options: PageOptions = {}): Promise<Page<string>> {
+    const answer = await this.#read(call("blocks", { user: anyone(person), ...paging(options, String) }));
+    const page = answer.document<Paged & { blocks: string[] }>();
+    return { items: page.blocks, nextAfter: page.next_after };
   }
 
   /** Stops `other` from writing to `person`, except in rooms. Returns `false` if `other` was blocked already. */
@@ -366,6 +439,10 @@ export class Chat {
 
 interface Paged {
   next_after: string | null;
+}
+
+function call(name: string, keys: object): string {
+  return `CALL ${name} ${JSON.stringify(keys)}\n`;
 }
 
 function named(person: string): string {

@@ -7,10 +7,21 @@ import { checkedNames } from "../forms/line.js";
 
 /** The calls of the users' port that a token must name. */
 export type UserCall = "participants" | "leave" | "block" | "unblock" | "delete";
-/** The same for the calls that change a message. */
-export type AmendingCall = "edit" | "react";
+/** The same for the calls that need log format 8. */
+export type FurtherCall = "edit" | "react" | "set" | "blocks" | "report";
 
-const CALLS: (UserCall | AmendingCall)[] = ["participants", "leave", "block", "unblock", "delete", "edit", "react"];
+const CALLS: (UserCall | FurtherCall)[] = [
+  "participants",
+  "leave",
+  "block",
+  "unblock",
+  "delete",
+  "edit",
+  "react",
+  "set",
+  "blocks",
+  "report",
+];
 
 export interface UserTokenOptions {
   /** How long the token is valid. The default is one hour. */
@@ -22,9 +33,9 @@ export interface UserTokenOptions {
 }
 
 /** Like `UserTokenOptions`, whose released type of `calls` cannot grow. */
-export interface AmendingTokenOptions extends Omit<UserTokenOptions, "calls"> {
+export interface FurtherTokenOptions extends Omit<UserTokenOptions, "calls"> {
   /** The further calls that the user may make. The default is none. */
-  calls?: readonly (UserCall | AmendingCall)[];
+  calls?: readonly (UserCall | FurtherCall)[];
 }
 
 /**
@@ -32,9 +43,9 @@ export interface AmendingTokenOptions extends Omit<UserTokenOptions, "calls"> {
  * content of the gateway's `--app-secret-file`, whose first secret signs.
  */
 export function userToken(user: string, secret: string | Uint8Array, options?: UserTokenOptions): string;
-/** The same for a user who may edit messages or react to them. */
-export function userToken(user: string, secret: string | Uint8Array, options?: AmendingTokenOptions): string;
-export function userToken(user: string, secret: string | Uint8Array, options: AmendingTokenOptions = {}): string {
+/** The same for a user who may make a `FurtherCall`. */
+export function userToken(user: string, secret: string | Uint8Array, options?: FurtherTokenOptions): string;
+export function userToken(user: string, secret: string | Uint8Array, options: FurtherTokenOptions = {}): string {
   checkPerson(user);
   const { ttlMs = 3_600_000, calls, claims, ...others } = options;
   const [unknown] = Object.keys(others);

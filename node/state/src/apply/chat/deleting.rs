@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use wiber_protocol::{
     chat::{
+        conversation::people_of,
+        labels::Settings,
         op::{ChatOp, ChatOutcome, OffsetRuns},
         rooms::RoomChange,
     },
@@ -76,7 +78,8 @@ impl State {
         }
         offsets.push(target);
         // The new notice makes every reader load the room again, so the previous one would only fill the history.
-        offsets.extend(self.rooms.erasure_notice(name));
+        let previous = self.rooms.erasure_notice(name);
+        offsets.extend(previous.filter(|notice| !self.app_queues.awaits_notice(name, *notice)));
         offsets.sort_unstable();
         self.delete_messages(name, &offsets);
     }
@@ -102,7 +105,7 @@ impl State {
     }
 
     /// Makes a closed name a room without participants, because a message is about to create its topic again.
-    pub(super) fn reopen_room(&mut self, name: &Arc<str>) {
+    pub(in crate::apply) fn reopen_room(&mut self, name: &Arc<str>) {
         if self.rooms.is_only_closed(name) {
             // A gateway may not have heard yet that the earlier room was founded, or that its participants have left.
             let log_index = self.now().log_index;
@@ -110,9 +113,13 @@ impl State {
         }
     }
 
-    /// Removes the rows of a room whose topic is being deleted. Returns false if `work` has run out first.
+    /// Removes the rows of a room or a conversation whose topic is being deleted. Returns false if `work` has run out first.
     pub(in crate::apply) fn empty_room(&mut self, name: &Arc<str>, work: &mut WorkBudget) -> bool {
+        self.rooms.set_import_phase(name, None);
         if self.rooms.get(name).is_none() {
+            for person in people_of(name).into_iter().flatten() {
+                self.set_settings(name, &person.into(), Settings::default());
+            }
             return true;
         }
         loop {

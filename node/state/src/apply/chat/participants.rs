@@ -24,11 +24,6 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// Returns whether a node has searched the log for an earlier copy of `record`. Its id then cannot be too old.
-pub(in crate::apply) fn is_searched(record: &Record) -> bool {
-    record.extras().seen().is_some()
-}
-
 impl State {
     /// Returns whether a topic is a queue, and so is closed to an application's users.
     pub fn is_queue(&self, topic: &str) -> bool {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use wiber_protocol::{
     chat::{
         conversation::{HEADER_SENDER, check_person, people_of, topic_of},
+        labels::Settings,
         op::{ChatChange, ChatOp, ChatOutcome, ChatRefusal, HEADER_QUIET, MAX_APP_QUEUES},
         rooms::{Grant, MAX_BLOCKS_OF_PERSON, MAX_PARTICIPANTS, MAX_ROOMS_OF_PERSON, RoomChange, RoomEvent},
     },
@@ -19,9 +20,9 @@ use crate::{Command, State, Topic, format_refusal, mutant};
 /// Rooms, participants and blocks may have 1/n of the records that the cluster tracks. This is n.
 const SHARE_OF_TRACKED: u64 = 4;
 
-type Changed = Result<bool, PublishOutcome>;
+pub(super) type Changed = Result<bool, PublishOutcome>;
 
-fn require(holds: bool, refusal: ChatRefusal) -> Result<(), PublishOutcome> {
+pub(super) fn require(holds: bool, refusal: ChatRefusal) -> Result<(), PublishOutcome> {
     holds
         .then_some(())
         .ok_or(PublishOutcome::Chat(ChatOutcome::Refused(refusal)))
@@ -33,7 +34,7 @@ impl State {
         self.cluster_limits().tracked_records.div_ceil(SHARE_OF_TRACKED)
     }
 
-    fn has_space_for_rows(&self, count: u64) -> bool {
+    pub(super) fn has_space_for_rows(&self, count: u64) -> bool {
         count == 0 || self.rooms.row_count() + count <= self.max_room_rows()
     }
 
@@ -147,11 +148,8 @@ impl State {
         Ok(true)
     }
 
-    fn check_join(&self, name: &str, person: &str) -> Result<(), PublishOutcome> {
-        require(
-            !self.is_queue(name) && self.streams.get(name).is_none(),
-            ChatRefusal::CannotBeRoom,
-        )?;
+    pub(super) fn check_join(&self, name: &str, person: &str) -> Result<(), PublishOutcome> {
+        require(self.can_be_chat(name), ChatRefusal::CannotBeRoom)?;
         let size = self.rooms.get(name).map(|room| room.participants);
         require(size < Some(MAX_PARTICIPANTS), ChatRefusal::TooManyParticipants)?;
         require(
@@ -159,6 +157,16 @@ impl State {
             ChatRefusal::TooManyRooms,
         )?;
         let new_rows = u64::from(size.is_none()) + u64::from(self.rooms.former.get(name, person).is_none());
+        self.check_room(name, new_rows)
+    }
+
+    fn can_be_chat(&self, name: &str) -> bool {
+        !self.is_queue(name) && self.streams.get(name).is_none()
+    }
+
+    /// Checks that the topic can be a chat, and get `new_rows`.
+    pub(super) fn check_room(&self, name: &str, new_rows: u64) -> Result<(), PublishOutcome> {
+        require(self.can_be_chat(name), ChatRefusal::CannotBeRoom)?;
         require(self.has_space_for_rows(new_rows), ChatRefusal::TooManyRows)?;
         let fits =
             self.topics.existing(name).is_some() || (self.topics.len() as u64) < self.cluster_limits().topics;
@@ -168,6 +176,7 @@ impl State {
     pub(super) fn leave_room(&mut self, name: &Arc<str>, person: &Arc<str>) -> bool {
         let has_left = self.rooms.leave(name, person, self.now().log_index);
         if has_left {
+            self.set_settings(name, person, Settings::default());
             self.note_room_change(
                 name,
                 RoomChange::Left {
@@ -221,6 +230,16 @@ impl State {
         for room in &rooms {
             self.leave_room(room, person);
         }
+        let chats: Vec<_> = self
+            .rooms
+            .settings
+            .with_second(person, None)
+            .take(most)
+            .cloned()
+            .collect();
+        for chat in &chats {
+            self.set_settings(chat, person, Settings::default());
+        }
         for (blocker, other) in &blocks {
             self.set_block(blocker, other, false);
         }
@@ -230,7 +249,7 @@ impl State {
         }
     }
 
-    fn begin_announcing(&mut self, queue: &Arc<str>) -> Changed {
+    pub(super) fn begin_announcing(&mut self, queue: &Arc<str>) -> Changed {
         if self.app_queues.contains(queue) {
             return Ok(false);
         } else if self.sweeps.is_deleting(queue) {
@@ -281,17 +300,16 @@ impl State {
     /// Does what follows from a message that was just stored at `offset`.
     pub(in crate::apply) fn after_chat_message(&mut self, record: &Record, offset: u64) {
         let (name, op) = (&record.topic, record.extras().chat_op.as_deref());
-        if let Some(ChatOp::Announce(advance)) = op
-            && Command::classify(record) == Command::Publish
-        {
-            self.app_queues.advance(name, advance, &self.topics);
-        }
+        self.after_job(record);
         let is_room = self.rooms.get(name).is_some();
+        let is_imported = record.extras().is_of_chat_import();
         if self.app_queues.count() > 0
             && (is_room || people_of(name).is_some())
-            && !op.is_some_and(|op| op.is_notice() || matches!(op, ChatOp::Announce(_)))
+            && !is_imported
+            && !matches!(op, Some(ChatOp::Announce(_)))
         {
-            self.app_queues.add_message(name, offset);
+            self.app_queues
+                .add_message(name, offset, op.is_some_and(ChatOp::is_notice));
         }
         if is_room {
             let sender = record
@@ -313,7 +331,9 @@ impl State {
                     .map(str::to_owned),
                 is_quiet: record.header(HEADER_QUIET).is_some(),
             };
-            self.note_room_change(name, change);
+            if !is_imported {
+                self.note_room_change(name, change);
+            }
         }
         self.move_senders_marker(record, offset);
     }

@@ -13,6 +13,7 @@ use wiber_protocol::{
     schedule::{MAX_SCHEDULES, ScheduleOutcome},
     settings::TopicPolicy,
     topic_op::TopicAction,
+    upkeep::HISTORY_FORMAT,
 };
 
 use super::{INVALID_RECORD, RestoreResult, require};
@@ -55,6 +56,10 @@ impl State {
                 topic.use_cluster_retention(None);
             }
         });
+        if self.format.at_least(HISTORY_FORMAT) {
+            // An erasure looks for the senders only in a room that has more than its name.
+            self.reopen_room(name);
+        }
         let number = register.map(
             |Register {
                  first_offset,
@@ -85,7 +90,7 @@ impl State {
     ///
     /// Fails with `TopicBusy` if the current log entry has already written to the topic, or if the skip does not fit in
     /// the current index segment. The caller can retry: the retry gets a new entry, and a new segment if needed.
-    fn skip_offsets(&mut self, name: &Arc<str>, last: u64) -> RestoreResult {
+    pub(in crate::apply) fn skip_offsets(&mut self, name: &Arc<str>, last: u64) -> RestoreResult {
         let topic = self.topics.existing(name).ok_or(INVALID_RECORD)?;
         require(
             (topic.high_watermark..=MAX_SEQUENCE).contains(&last),
@@ -146,7 +151,7 @@ impl State {
 
     /// Appends `record` to its topic at the next offset. The callback `add` must add the record to the topic, and
     /// return whether it is the topic's first record in this entry.
-    pub(super) fn append_restored_record(
+    pub(in crate::apply) fn append_restored_record(
         &mut self,
         record: &Record,
         add: impl FnOnce(&mut Topic) -> bool,

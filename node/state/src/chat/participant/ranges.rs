@@ -49,11 +49,16 @@ impl Ranges {
 
     /// Adds an offset that is above all others.
     pub(crate) fn push(&mut self, offset: u64) {
-        match self.list.last_mut().filter(|last| last.end == offset) {
-            Some(last) => last.end += 1,
+        self.push_range(offset..offset + 1);
+    }
+
+    /// Adds at least one offset, above all others.
+    pub(crate) fn push_range(&mut self, offsets: Range<u64>) {
+        match self.list.last_mut().filter(|last| last.end == offsets.start) {
+            Some(last) => last.end = offsets.end,
             None => self.list.push(Stretch {
-                first: offset,
-                end: offset + 1,
+                first: offsets.start,
+                end: offsets.end,
                 others: 0,
             }),
         }

@@ -1,7 +1,7 @@
 //! How checkpoints and snapshots store the rooms. `·` joins consecutive fields, and `[x]` is optional.
 //!
 //! ```text
-//! changes = [marker · closed names · erasures] · rooms · rows · former participants · blocks
+//! changes = [marker · closed names · erasures · data · settings · surveys · imports] · rooms · rows · former participants · blocks
 //! ```
 //!
 //! The optional part needs log format 8. Its marker is a number that no list can have as its length.
@@ -10,14 +10,18 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use wiber_protocol::{
+    chat::labels::{Json, Settings},
     codec::{Compact, DecodeError, Fixed, Reader, Wire},
-    put, wire,
+    put,
+    record::MAX_TOPIC_BYTES,
+    wire,
 };
 
 use super::{
-    RANGE_BYTES, Room, RoomRow, Rooms,
+    ImportPhase, RANGE_BYTES, Room, RoomRow, Rooms,
     closed::ClosedNames,
     erasures::Erasures,
+    labels::{data_bytes, settings_bytes},
     pairs::{Pair, Pairs},
 };
 use crate::{
@@ -26,7 +30,7 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-const DELETIONS_MARKER: u64 = u64::MAX;
+const LATER_MARKER: u64 = u64::MAX;
 /// A generous size of a saved row without its names.
 const ROW_BYTES: usize = 40;
 
@@ -39,6 +43,10 @@ pub(crate) struct SavedRooms {
     blocks: Journaled<Pair, u64>,
     closed: ClosedNames,
     erasures: Journaled<Arc<str>, Erasures>,
+    data: Journaled<Arc<str>, Json>,
+    settings: Journaled<Pair, Settings>,
+    surveyed: Journaled<Arc<str>, u64>,
+    imports: Journaled<Arc<str>, ImportPhase>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,39 +55,43 @@ pub(crate) struct RoomChanges {
     rows: Changes<Pair, RoomRow>,
     former: Changes<Pair, Sent>,
     blocks: Changes<Pair, u64>,
-    deletions: DeletionChanges,
+    later: LaterChanges,
 }
 
 /// Empty before log format 8.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct DeletionChanges {
+struct LaterChanges {
     closed: Vec<u64>,
     erasures: Changes<Arc<str>, Erasures>,
+    data: Changes<Arc<str>, Json>,
+    settings: Changes<Pair, Settings>,
+    surveyed: Changes<Arc<str>, u64>,
+    imports: Changes<Arc<str>, ImportPhase>,
 }
 
 wire! { Compact:
     struct Room { participants, access_index, untracked_end, wiped_end, quiet }
     struct RoomRow { grant, joined_after, joined_index, participant }
-    struct DeletionChanges { closed as Fixed, erasures }
+    struct LaterChanges { closed as Fixed, erasures, data, settings, surveyed, imports }
 }
 
 impl Wire for RoomChanges {
     fn put(&self, out: &mut BytesMut) {
-        if self.deletions != DeletionChanges::default() {
-            put!(out, DELETIONS_MARKER, self.deletions);
+        if self.later != LaterChanges::default() {
+            put!(out, LATER_MARKER, self.later);
         }
         put!(out, self.by_name, self.rows, self.former, self.blocks);
     }
 
     fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
-        let mut deletions = DeletionChanges::default();
+        let mut later = LaterChanges::default();
         let mut ahead = reader.clone();
-        if ahead.varint(what)? == DELETIONS_MARKER {
+        if ahead.varint(what)? == LATER_MARKER {
             *reader = ahead;
-            deletions = reader.get(what)?;
+            later = reader.get(what)?;
         }
         Ok(Self {
-            deletions,
+            later,
             by_name: reader.get(what)?,
             rows: reader.get(what)?,
             former: reader.get(what)?,
@@ -95,8 +107,12 @@ impl RoomChanges {
             + size_of_val(&*self.rows)
             + size_of_val(&*self.former)
             + size_of_val(&*self.blocks)
-            + size_of_val(&*self.deletions.closed)
-            + size_of_val(&*self.deletions.erasures)
+            + size_of_val(&*self.later.closed)
+            + size_of_val(&*self.later.erasures)
+            + size_of_val(&*self.later.data)
+            + size_of_val(&*self.later.settings)
+            + size_of_val(&*self.later.surveyed)
+            + size_of_val(&*self.later.imports)
     }
 }
 
@@ -106,8 +122,12 @@ impl SavedRooms {
         self.rows.replay(changes.rows);
         self.former.replay(changes.former);
         self.blocks.replay(changes.blocks);
-        self.closed.replay(changes.deletions.closed);
-        self.erasures.replay(changes.deletions.erasures);
+        self.closed.replay(changes.later.closed);
+        self.erasures.replay(changes.later.erasures);
+        self.data.replay(changes.later.data);
+        self.settings.replay(changes.later.settings);
+        self.surveyed.replay(changes.later.surveyed);
+        self.imports.replay(changes.later.imports);
     }
 
     pub(crate) fn all_as_changes(&self) -> RoomChanges {
@@ -116,9 +136,13 @@ impl SavedRooms {
             rows: self.rows.all_as_changes(),
             former: self.former.all_as_changes(),
             blocks: self.blocks.all_as_changes(),
-            deletions: DeletionChanges {
+            later: LaterChanges {
                 closed: self.closed.all_as_changes(),
                 erasures: self.erasures.all_as_changes(),
+                data: self.data.all_as_changes(),
+                settings: self.settings.all_as_changes(),
+                surveyed: self.surveyed.all_as_changes(),
+                imports: self.imports.all_as_changes(),
             },
         }
     }
@@ -133,14 +157,20 @@ impl Rooms {
             .values()
             .map(|row| RANGE_BYTES * row.participant.range_count());
         let of_erasures = (saved.erasures.iter()).map(|(name, erasures)| erasures.encoded_bytes(name));
+        let of_data = saved.data.iter().map(|(room, data)| data_bytes(room, data));
+        let of_labels = of_data.chain(saved.settings.values().map(settings_bytes));
         Self {
-            varying_bytes: of_rooms.chain(of_rows).chain(of_erasures).sum(),
+            varying_bytes: of_rooms.chain(of_rows).chain(of_erasures).chain(of_labels).sum(),
             by_name: saved.by_name,
             rows: Pairs::new(saved.rows),
             former: Pairs::new(saved.former),
             blocks: Pairs::new(saved.blocks),
             closed: saved.closed,
             erasures: saved.erasures,
+            data: saved.data,
+            settings: Pairs::new(saved.settings),
+            surveyed: saved.surveyed,
+            imports: saved.imports,
         }
     }
 
@@ -152,6 +182,10 @@ impl Rooms {
             blocks: self.blocks.saved.clone(),
             closed: self.closed.clone(),
             erasures: self.erasures.clone(),
+            data: self.data.clone(),
+            settings: self.settings.saved.clone(),
+            surveyed: self.surveyed.clone(),
+            imports: self.imports.clone(),
         }
     }
 
@@ -161,16 +195,23 @@ impl Rooms {
             rows: self.rows.saved.take_changes(),
             former: self.former.saved.take_changes(),
             blocks: self.blocks.saved.take_changes(),
-            deletions: DeletionChanges {
+            later: LaterChanges {
                 closed: self.closed.take_changes(),
                 erasures: self.erasures.take_changes(),
+                data: self.data.take_changes(),
+                settings: self.settings.saved.take_changes(),
+                surveyed: self.surveyed.take_changes(),
+                imports: self.imports.take_changes(),
             },
         };
         if mutant::is_broken(Mutant::LeavingNotSaved) {
             changes.rows.retain(|(_, row)| row.is_some());
         }
+        if mutant::is_broken(Mutant::SettingsNotSaved) {
+            changes.later.settings.clear();
+        }
         if mutant::is_broken(Mutant::ClosedNameNotSaved) {
-            changes.deletions.closed.clear();
+            changes.later.closed.clear();
         }
         changes
     }
@@ -182,11 +223,17 @@ impl Rooms {
             + self.blocks.saved.changed_count()
             + self.closed.changed_count()
             + self.erasures.changed_count()
+            + self.data.changed_count()
+            + self.settings.saved.changed_count()
+            + self.surveyed.changed_count()
+            + self.imports.changed_count()
     }
 
     pub(crate) fn encoded_bytes(&self) -> u64 {
-        let names = self.rows.name_bytes + self.former.name_bytes + self.blocks.name_bytes;
+        let names =
+            self.rows.name_bytes + self.former.name_bytes + self.blocks.name_bytes + self.settings.name_bytes;
+        let marks = (self.surveyed.len() + self.imports.len()) * (ROW_BYTES + MAX_TOPIC_BYTES);
         let closed = size_of::<u64>() * self.closed.len();
-        (names + self.varying_bytes + closed) as u64 + self.row_count() * ROW_BYTES as u64
+        (names + self.varying_bytes + closed + marks) as u64 + self.row_count() * ROW_BYTES as u64
     }
 }

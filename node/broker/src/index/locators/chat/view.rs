@@ -168,6 +168,21 @@ impl ChatView {
         Ok(cursor.row().map(|(key, _)| !split_offset(key).1))
     }
 
+    /// Returns the newest `most` edits of the message at `target`, newest first.
+    pub(crate) fn edits_of(&self, target: u64, most: usize) -> Result<Vec<u64>, Damaged> {
+        let edits = self.group(Group::STATE).number(target).name(&[]).name(&[]);
+        let mut cursor = self.cursor(&edits.0, &edits.clone().number(!self.last).0)?;
+        let mut offsets = Vec::new();
+        while let Some((key, _)) = cursor.row().filter(|_| offsets.len() < most) {
+            let offset = !split_offset(key).1;
+            if offsets.last() != Some(&offset) {
+                offsets.push(offset);
+            }
+            cursor.advance()?;
+        }
+        Ok(offsets)
+    }
+
     /// Returns what has become of each of the sorted `targets`, for the person `asking`.
     pub(crate) fn amendments_of(
         &self,

@@ -7,6 +7,7 @@ mod amending;
 mod backend;
 mod devices;
 mod gateway;
+mod labels;
 mod users;
 
 use std::{
@@ -99,7 +100,8 @@ impl Clients {
         // The second program stays with one node, so that the two often propose the same jobs.
         for client in [&app.gateways[0].base.client, &app.pinned[0]] {
             let client = client.clone();
-            tokio::spawn(async move { announce_messages(&client, APP_QUEUE, drop).await });
+            let wants_events = app.program.dice.permille(400);
+            tokio::spawn(async move { announce_messages(&client, APP_QUEUE, wants_events, drop).await });
         }
         app.spawn("the queue".to_owned(), |app| async move {
             while !app.has_settled(|| {
@@ -162,6 +164,8 @@ impl Application {
             Box::pin(action.manage()).await
         } else if dice.permille(300) {
             Box::pin(action.amend_something()).await
+        } else if dice.permille(80) {
+            Box::pin(action.change_labels()).await
         } else {
             Box::pin(action.use_chat()).await
         };

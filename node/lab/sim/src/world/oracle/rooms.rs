@@ -9,12 +9,14 @@ mod answers;
 mod changes;
 mod deliveries;
 mod jobs;
+mod labels;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_protocol::chat::{
     calls::NewMessage,
     conversation::people_of,
+    labels::{Json, Settings},
     requests::{Action, Amendment},
     rooms::{Grant, History, Right, RoomEvent},
 };
@@ -35,6 +37,8 @@ pub(crate) struct Rooms {
     channels: [Channel; CHANNELS.len()],
     /// Whether the queue has its position, so that new messages need a job.
     is_announcing: bool,
+    /// Whether deletions need jobs, too.
+    has_events: bool,
     /// What the reference state has reported for the current entry.
     events: Vec<RoomEvent>,
 }
@@ -59,12 +63,17 @@ pub(crate) struct Channel {
     erasure: Option<u64>,
     /// The people whose messages such notices have deleted.
     erased: BTreeSet<String>,
+    /// The first offset that the queue has not passed, while any waits.
+    position: Option<u64>,
+    /// Jobs have told of the loss of all records below this offset.
+    emptied_below: u64,
     now: Version,
     /// Oldest first, each with its log entry. An entry can have several.
     versions: Vec<(u64, Version)>,
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 struct Message {
     id: String,
     /// `None` for the notice of a deletion.
@@ -78,6 +87,10 @@ struct Message {
     /// The offset of the notice that has deleted the message, or its target.
     notice: Option<u64>,
     job: Job,
+    /// How many notices have named the message, and have not had their job for it.
+    untold_notices: u64,
+    /// Whether a job has told of its deletion, or it was gone before the queue had events.
+    is_told_gone: bool,
 }
 
 impl Message {
@@ -106,6 +119,8 @@ struct Version {
     seats: BTreeMap<String, Seat>,
     /// The people of a conversation who block the other one.
     blockers: BTreeSet<String>,
+    data: Option<Json>,
+    settings: BTreeMap<String, Settings>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,6 +180,8 @@ impl Channel {
     }
 
     fn save(&mut self, index: u64) {
+        let Version { settings, seats, .. } = &mut self.now;
+        settings.retain(|person, own| seats.contains_key(person) && *own != Settings::default());
         if self.versions.last().is_none_or(|(_, last)| *last != self.now) {
             self.versions.push((index, self.now.clone()));
         }
@@ -216,6 +233,7 @@ impl Channel {
             found == (model.is_room, model.exists.then_some(model.end)),
             || format!("being a room and the end are {found:?}"),
         )?;
+        self.compare_labels(model, state)?;
         for person in PEOPLE {
             let found = state.rooms.participation(self.name, person).map(|row| Seat {
                 grant: row.grant,
@@ -260,6 +278,7 @@ impl Default for Rooms {
         Self {
             channels: CHANNELS.map(Channel::new),
             is_announcing: false,
+            has_events: false,
             events: Vec::new(),
         }
     }

@@ -12,7 +12,11 @@ use super::{Action, DEADLINE, users::ALLOWANCE};
 use crate::{count::Count, topic_names::PEOPLE, world::oracle::chat::Verdict};
 
 impl Action<'_> {
-    async fn request<T>(&self, request: Request, pick: fn(Response) -> Option<T>) -> Result<T, CallError> {
+    pub(super) async fn request<T>(
+        &self,
+        request: Request,
+        pick: fn(Response) -> Option<T>,
+    ) -> Result<T, CallError> {
         let until = Instant::now() + DEADLINE;
         Ok(Box::pin(self.client.request_chat(request, until, &mut 0, pick)).await?)
     }

@@ -19,6 +19,7 @@ use wiber_protocol::{
         message::{self, Envelope},
         op::HEADER_DELETED,
         people::NewsKind,
+        requests::{Request, Response},
         rooms::Right,
     },
     line::OriginLine,
@@ -266,12 +267,16 @@ impl Action<'_> {
             (self.person, self.app.program.oracle(), mpsc::unbounded_channel());
         gateway.rows.lock().follow(person);
         gateway.followers.lock().insert(person, tell);
-        let call = Call::Participations {
+        let request = Request::Rows {
             person: person.to_owned(),
             after: None,
         };
-        match self.call(call, Reply::participations).await {
-            Ok(rows) => gateway.rows.lock().load(person, rows, true),
+        match self.request(request, Response::rows).await {
+            Ok(loaded) => {
+                let mut rows = gateway.rows.lock();
+                rows.load_settings(person, loaded.settings);
+                rows.load(person, loaded.participations, true);
+            }
             Err(error) => return tolerate(error).map(|()| false),
         }
         // A subscription gets no news from before its answer.

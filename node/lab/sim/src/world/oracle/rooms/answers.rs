@@ -254,6 +254,7 @@ impl Channel {
         (row.room, row.high_watermark, row.read) == (at.is_room, at.end, at.seats[person].read)
             && (row.blocked, row.read_by_other)
                 == (at.blockers.contains(person), other.map_or(0, |of| of.read))
+            && self.has_labels(at, person, row)
             && row.allow == at.is_room.then(|| at.seats[person].grant.allow)
             && shown == last.map(|(offset, _)| (offset, Some(self.newest_word(loaded, at.end, offset))))
     }
@@ -274,15 +275,16 @@ impl Rooms {
                         && (versions.clone().skip(skipped))
                             .any(|loaded| channel.is_row([at, loaded], person, row))
                 }
-                None => !channel.is_listed(at, person),
+                None => !channel.is_listed(at, person) || channel.hiding(at, person).1,
             };
             require(versions.clone().enumerate().any(is_right), || {
                 let (name, versions) = (channel.name, channel.history_since(floor));
                 format!("the list of {person} has {row:?} for {name}, but the log gives {versions:?}")
             })?;
-            let counts = versions.map(|at| channel.unread(at, person).unwrap_or(0));
-            least += counts.clone().min().unwrap_or(0);
-            most += counts.max().unwrap_or(0);
+            let shares = versions
+                .map(|at| channel.share_of_total(at, person, channel.unread(at, person).unwrap_or(0)));
+            least += shares.clone().map(|(least, _)| least).min().unwrap_or(0);
+            most += shares.map(|(_, most)| most).max().unwrap_or(0);
         }
         require((least.min(MAX_UNREAD_TOTAL)..=most).contains(&total), || {
             format!("unread_total of {person} is {total}, but the log gives {least} to {most}")

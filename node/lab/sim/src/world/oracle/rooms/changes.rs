@@ -13,7 +13,7 @@ use wiber_protocol::{
 };
 use wiber_state::State;
 
-use super::{Channel, Job, Message, Rooms, Seat, Verdict, require};
+use super::{Channel, Job, Message, Rooms, Seat, Verdict, jobs::Queue, require};
 use crate::{
     count::Count,
     topic_names::{APP_QUEUE, CHANNELS},
@@ -34,10 +34,13 @@ impl Channel {
         self.now.seats.insert(person.to_owned(), Seat { read, ..seat });
     }
 
-    fn end_deletion(&mut self) {
+    pub(super) fn end_deletion(&mut self) {
         if std::mem::take(&mut self.is_deleting) {
             (self.now.exists, self.now.deleted, self.now.trimmed) = (false, self.now.end, self.now.end);
             self.reset_seats();
+            self.now.data = None;
+            self.now.settings.clear();
+            self.position = None;
         }
     }
 
@@ -73,6 +76,7 @@ impl Channel {
             || format!("{record:?} deletes {message:?}"),
         )?;
         self.drop_with_amendments(target, notice);
+        self.note_notice(target);
         Ok(())
     }
 
@@ -85,7 +89,13 @@ impl Channel {
     }
 
     /// Somebody may have deleted some of the `earlier` messages since the node found them.
-    fn erase_messages(&mut self, record: &Record, target: u64, earlier: &OffsetRuns) -> Verdict {
+    fn erase_messages(
+        &mut self,
+        record: &Record,
+        target: u64,
+        earlier: &OffsetRuns,
+        has_events: bool,
+    ) -> Verdict {
         self.delete_message(record, target)?;
         let notice = self.now.end + 1;
         let author = self.message(target)?.sender.clone();
@@ -99,14 +109,19 @@ impl Channel {
                 format!("the erasure of {author:?} deletes {message:?}")
             })?;
         }
-        for offset in earlier.offsets().chain(self.erasure.replace(notice)) {
+        earlier.offsets().for_each(|offset| self.note_notice(offset));
+        // The previous notice stays if its messages still wait for their jobs.
+        let is_awaited = |previous: &u64| has_events && self.position.is_some_and(|first| first <= *previous);
+        let previous = self.erasure.filter(|previous| !is_awaited(previous));
+        self.erasure = Some(notice);
+        for offset in earlier.offsets().chain(previous) {
             self.drop_with_amendments(offset, notice);
         }
         self.erased.extend(author);
         Ok(())
     }
 
-    fn store(&mut self, record: &Record, offset: u64, is_announcing: bool) -> Verdict {
+    fn store(&mut self, record: &Record, offset: u64, queue: Queue) -> Verdict {
         self.end_deletion();
         require(offset == self.now.end + 1, || {
             format!("offset {offset} follows {}", self.now.end)
@@ -120,13 +135,21 @@ impl Channel {
         match op {
             _ if amends.is_some() => {}
             Some(&ChatOp::Delete { target, .. }) => match &record.extras().erasure {
-                Some(erasure) => self.erase_messages(record, target, &erasure.earlier)?,
+                Some(erasure) => {
+                    self.erase_messages(record, target, &erasure.earlier, queue == Queue::WithEvents)?;
+                }
                 None => self.delete_message(record, target)?,
             },
             _ => self.check_new_message(record, is_own)?,
         }
         let is_chat = self.now.is_room || people_of(self.name).is_some();
+        let is_announcing = queue != Queue::Absent;
+        if is_chat && (queue == Queue::WithEvents || is_announcing && !op.is_some_and(ChatOp::is_notice)) {
+            self.position.get_or_insert(offset);
+        }
         self.messages.push(Message {
+            untold_notices: 0,
+            is_told_gone: false,
             id: record.id.clone(),
             sender: sender.map(str::to_owned),
             is_quiet: record.header(HEADER_QUIET).is_some(),
@@ -174,19 +197,18 @@ impl Channel {
         }
     }
 
-    fn apply(
-        &mut self,
-        world: &World,
-        record: &Record,
-        outcome: PublishOutcome,
-        is_announcing: bool,
-    ) -> Verdict {
+    fn apply(&mut self, world: &World, record: &Record, outcome: PublishOutcome, queue: Queue) -> Verdict {
         match (outcome, record.extras().chat_op.as_deref()) {
             (PublishOutcome::Published { offset, .. }, _) => {
                 if record.extras().erasure.is_some() {
                     world.count(Count::RoomsErasedAtOnce);
                 }
-                return self.store(record, offset, is_announcing);
+                return self.store(record, offset, queue);
+            }
+            (PublishOutcome::Chat(ChatOutcome::Changed(_)), _)
+                if let Some(update) = &record.extras().chat_update =>
+            {
+                return self.update(update);
             }
             (PublishOutcome::TopicChanged { .. } | PublishOutcome::Sweeping { .. }, _)
                 if self.changes.insert(record.id.clone())
@@ -285,14 +307,23 @@ impl Rooms {
     }
 
     fn apply(&mut self, world: &World, record: &Record, outcome: PublishOutcome) -> Verdict {
-        let is_announcing = self.is_announcing;
+        let queue = self.queue();
         if let Some(channel) = self.find(&record.topic) {
-            return channel.apply(world, record, outcome, is_announcing);
+            return channel.apply(world, record, outcome, queue);
         }
         match (outcome, record.extras().chat_op.as_deref()) {
             (PublishOutcome::Published { .. }, _) => {
                 world.count(Count::RoomsJob);
                 return self.store_job(record);
+            }
+            (
+                PublishOutcome::Chat(ChatOutcome::Changed(true)),
+                Some(ChatOp::Change(ChatChange::Pass(advance))),
+            ) => self.advance(advance),
+            (PublishOutcome::Chat(ChatOutcome::Changed(true)), None)
+                if record.extras().chat_update.is_some() =>
+            {
+                self.begin_events();
             }
             (PublishOutcome::Chat(ChatOutcome::Outdated), _) => world.count(Count::RoomsSecondJobRefused),
             (
@@ -307,6 +338,7 @@ impl Rooms {
             ) => {
                 let events = std::mem::take(&mut self.events);
                 self.erase(person, [rooms, blocks], &events);
+                self.erase_settings(person);
                 self.events = events;
             }
             _ => {}

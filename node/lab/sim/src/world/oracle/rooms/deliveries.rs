@@ -110,9 +110,10 @@ impl Rooms {
             let has_count = |row: &Conversation| {
                 row.participants == Some(now.seats.len() as u64) || !now.permits(person, Right::Presence)
             };
-            let is_right = row.map_or(!channel.is_listed(now, person), |row| {
-                channel.is_row([now, now], person, row) && has_count(row)
-            });
+            let is_right = row.map_or(
+                !channel.is_listed(now, person) || channel.hiding(now, person).1,
+                |row| channel.is_row([now, now], person, row) && has_count(row),
+            );
             require(is_right, || {
                 format!(
                     "the news leave {person} with {row:?} for {}, but the log gives {now:?}",

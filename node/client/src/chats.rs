@@ -1,0 +1,109 @@
+//! The data of rooms, people's settings, reports, and exports of chats. They need log format 8, and are safe to repeat.
+
+use wiber_protocol::chat::{
+    calls::{Caller, Declined},
+    export::ExportPage,
+    import::{Imported, Step},
+    labels::{Json, SettingsChange},
+    requests::{Report, Reported, Request, Response, Setting},
+    rooms::BlockPage,
+};
+
+use crate::{Client, QueueChanges, RoomError};
+
+impl Client {
+    async fn ask_for_chat<T>(
+        &self,
+        request: Request,
+        pick: fn(Response) -> Option<T>,
+    ) -> Result<T, RoomError> {
+        self.request_as_backend(request, pick, Declined::NeedsUpdates)
+            .await
+    }
+
+    /// Gives a room up to 1 KiB of JSON, such as a title, or removes that. Makes the topic a room. Returns false if nothing
+    /// has changed.
+    pub async fn set_room_data(&self, room: &str, data: Option<Json>) -> Result<bool, RoomError> {
+        let room = room.to_owned();
+        self.ask_for_chat(Request::SetRoomData { room, data }, Response::changed)
+            .await
+    }
+
+    /// Returns what [`Self::set_room_data`] has stored.
+    pub async fn room_data(&self, room: &str) -> Result<Option<Json>, RoomError> {
+        self.ask_for_chat(Request::RoomData(room.to_owned()), Response::room_data)
+            .await
+    }
+
+    /// Changes a person's settings for one conversation or room. Returns false if nothing has changed.
+    pub async fn set_chat(
+        &self,
+        topic: &str,
+        person: &str,
+        change: SettingsChange,
+    ) -> Result<bool, RoomError> {
+        let setting = Setting {
+            channel: topic.to_owned(),
+            caller: Caller::for_backend(person, topic),
+            change,
+        };
+        self.ask_for_chat(Request::Set(setting), Response::changed).await
+    }
+
+    /// Returns up to `limit` people whom `person` blocks, and whose names sort after `after`. A page has at most 1,000.
+    pub async fn blocks(
+        &self,
+        person: &str,
+        after: Option<&str>,
+        limit: u64,
+    ) -> Result<BlockPage, RoomError> {
+        let request = Request::Blocks {
+            person: person.to_owned(),
+            after: after.map(str::to_owned),
+            limit,
+        };
+        self.ask_for_chat(request, Response::blocks).await
+    }
+
+    /// Returns the number for a person's badge: their unread messages outside muted and hidden rows, up to 1,000.
+    pub async fn unread_total(&self, person: &str) -> Result<u64, RoomError> {
+        self.ask_for_chat(Request::UnreadTotal(person.to_owned()), Response::unread_total)
+            .await
+    }
+
+    /// Adds a job with all versions of a message to the report's queue, which is declared if it is missing.
+    pub async fn report_message(&self, report: Report) -> Result<Reported, RoomError> {
+        let result = self
+            .ask_for_chat(Request::Report(report.clone()), Response::reported)
+            .await;
+        if result != Err(RoomError::Declined(Declined::NoQueue)) {
+            return result;
+        }
+        let declared = Box::pin(self.declare_queue(&report.queue, QueueChanges::default())).await;
+        declared.map_err(|error| {
+            RoomError::Rejected(format!("cannot declare the queue {}: {error}", report.queue))
+        })?;
+        self.ask_for_chat(Request::Report(report), Response::reported)
+            .await
+    }
+
+    /// Returns a page of the lines that `wiber chats export` writes: all chats, or what `person` can see.
+    pub async fn export_chats(
+        &self,
+        person: Option<&str>,
+        after: Option<&str>,
+    ) -> Result<ExportPage, RoomError> {
+        let request = Request::Export {
+            person: person.map(str::to_owned),
+            after: after.map(str::to_owned),
+        };
+        self.ask_for_chat(request, Response::exported).await
+    }
+
+    /// Does some steps of `wiber chats import`.
+    #[doc(hidden)]
+    pub async fn import_chats(&self, steps: Vec<Step>) -> Result<Imported, RoomError> {
+        self.ask_for_chat(Request::Import(steps), Response::imported)
+            .await
+    }
+}
