@@ -11,6 +11,7 @@ from pathlib import Path
 
 import amendments
 import chat
+import imports
 from node import Connection, Node
 
 
@@ -119,6 +120,8 @@ ROWS: dict[Callable[[Node, int], str], int] = {
     idle_groups: 90,
     amendments.pages: 100_000,
     amendments.reactions: 100_000,
+    amendments.titles: 1_000,
+    imports.imports: 100_000,
     start: 1_000,
     memory: 5_000_000,
 }
