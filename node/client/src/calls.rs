@@ -9,7 +9,7 @@ use std::{
 use tokio::time::{Instant, sleep_until, timeout_at};
 use wiber_protocol::{
     chat::{
-        calls::{Call, Declined, NewMessage, Reply},
+        calls::{Call, Changes, Declined, NewMessage, Reply},
         conversation::people_of,
         people::NewsPosition,
         requests::{Action, Amendment, Cause, Failure, LabelledChanges, Request, Response},
@@ -176,6 +176,15 @@ impl Client {
     /// Waits up to a second for the changes after `cursor`, and moves the cursor. The first call only sets it. The
     /// changes have their rows if `wants_rows` says so when they arrive.
     pub async fn next_changes(
+        &self,
+        cursor: &mut NewsCursor,
+        wants_rows: impl Fn() -> bool,
+    ) -> Result<Changes, CallError> {
+        Ok(self.next_labelled_changes(cursor, wants_rows).await?.changes)
+    }
+
+    /// Like [`Self::next_changes`], and also returns rooms' data and people's settings.
+    pub async fn next_labelled_changes(
         &self,
         cursor: &mut NewsCursor,
         wants_rows: impl Fn() -> bool,

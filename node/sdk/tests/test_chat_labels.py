@@ -61,24 +61,29 @@ def test_data_makes_a_topic_a_room(gateway: Gateway, chat: wiber.Chat) -> None:
     assert chat.participants("new").count == 0
 
 
+def next_change(user: User) -> Any:
+    """Skips the news of read markers, because each send also moves its sender's."""
+    return next(news for news in iter(user.next_news, None) if news["type"] != "read")
+
+
 @pytest.mark.parametrize("channel", ["team", TALK])
 def test_settings_change_only_the_persons_own_row(channel: str, gateway: Gateway, chat: wiber.Chat) -> None:
     ada, phone, bob = (User(gateway, name) for name in ("ada", "ada", "bob"))
     phone.subscribe("#ada")
     bob.subscribe("#bob")
     bob.send(channel, "one")
-    assert phone.next_news()["type"] == bob.next_news()["type"] == "message"
+    assert next_change(phone)["type"] == next_change(bob)["type"] == "message"
     assert ada.call("set", channel=channel, muted=True, own={"pin": 1}) == {"changed": True}
-    row = phone.next_news()["conversation"]
+    row = next_change(phone)["conversation"]
     assert (row["muted"], row["own"], row["unread"]) == (True, {"pin": 1}, 1)
     assert row == ada.rows()[channel]
     assert ada.call("conversations")["unread_total"] == chat.unread_total("ada") == 0
     assert ada.call("set", channel=channel, muted=True) == {"changed": False}
 
     assert chat.set_chat(channel, "ada", muted=False, hidden=True)
-    assert phone.next_news()["conversation"]["hidden"]
+    assert next_change(phone)["conversation"]["hidden"]
     bob.call("react", channel=channel, offset=1, id="r", key="+")
-    assert phone.next_news()["conversation"]["hidden"]
+    assert next_change(phone)["conversation"]["hidden"]
     assert channel not in ada.rows()
     assert http(gateway, "GET", "/api/users/ada/unread_total") == {"unread_total": 0}
     assert [row.hidden for row in chat.conversations("ada").items if row.topic == channel] == [True]
@@ -87,10 +92,10 @@ def test_settings_change_only_the_persons_own_row(channel: str, gateway: Gateway
     laptop = User(gateway, "ada")
     laptop.subscribe("#ada")
     bob.send(channel, "two")
-    row = laptop.next_news()["conversation"]
+    row = next_change(laptop)["conversation"]
     assert row == ada.rows()[channel]
     assert (row.get("hidden"), row["own"], chat.unread_total("ada")) == (None, {"pin": 1}, 2)
-    assert [bob.next_news()["type"] for _ in range(2)] == ["message", "message"]
+    assert [next_change(bob)["type"] for _ in range(2)] == ["message", "message"]
     assert not {"muted", "hidden", "own"} & set(bob.rows()[channel])
 
 

@@ -100,7 +100,10 @@ pub async fn follow_news(
                 if let Some(pause) = pause {
                     sleep(pause).await;
                 }
-                let mut page = client.next_changes(&mut cursor, &has_users).await?.into();
+                let mut page = client
+                    .next_labelled_changes(&mut cursor, &has_users)
+                    .await?
+                    .into();
                 add_counts(client, &mut page, &uncounted).await;
                 Ok(page)
             });
