@@ -1,8 +1,6 @@
 //! `wiber chats`: what conversations and rooms have in common.
 
 mod import;
-mod lines;
-mod plan;
 mod spool;
 
 use std::path::PathBuf;
@@ -157,7 +155,7 @@ async fn export(client: &Client, person: Option<&str>) -> anyhow::Result<()> {
     if let Some(person) = person {
         output::warn(&format!("the export has only what {person} can see"));
     }
-    let mut text = format!("{}\n", lines::START_LINE);
+    let mut text = format!("{}\n", wiber_import::START_LINE);
     let mut after = None;
     loop {
         let page = client
@@ -165,7 +163,7 @@ async fn export(client: &Client, person: Option<&str>) -> anyhow::Result<()> {
             .await
             .context("the export is not whole")?;
         after = page.next_after;
-        let end = after.is_none().then_some(lines::END_LINE);
+        let end = after.is_none().then_some(wiber_import::END_LINE);
         for line in page.lines.iter().map(String::as_str).chain(end) {
             text.push_str(line);
             text.push('\n');

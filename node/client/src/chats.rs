@@ -1,9 +1,9 @@
-//! The data of rooms, people's settings, reports, and exports of chats. They need log format 8, and are safe to repeat.
+//! The data of rooms, people's settings, reports, and exports and imports of chats. They need log format 8, and are safe to repeat.
 
 use wiber_protocol::chat::{
     calls::{Caller, Declined},
     export::ExportPage,
-    import::{Imported, Step},
+    import::{ImportLines, ImportSummary, Imported, Step},
     labels::{Json, SettingsChange},
     requests::{Report, Reported, Request, Response, Setting},
     rooms::BlockPage,
@@ -100,9 +100,25 @@ impl Client {
         self.ask_for_chat(request, Response::exported).await
     }
 
+    /// Imports whole chats from lines in the form of [`Self::export_chats`]: at most 1 MB, 10,000 lines and about 200
+    /// chats. Stores nothing if a line has a mistake.
+    pub async fn import_chats(&self, lines: Vec<String>) -> Result<ImportSummary, RoomError> {
+        self.import_lines(lines, false).await
+    }
+
+    /// Returns all mistakes for which [`Self::import_chats`] would refuse the lines, and stores nothing.
+    pub async fn check_chats(&self, lines: Vec<String>) -> Result<ImportSummary, RoomError> {
+        self.import_lines(lines, true).await
+    }
+
+    async fn import_lines(&self, lines: Vec<String>, is_dry_run: bool) -> Result<ImportSummary, RoomError> {
+        let request = Request::ImportLines(ImportLines { lines, is_dry_run });
+        self.ask_for_chat(request, Response::imported_lines).await
+    }
+
     /// Does some steps of `wiber chats import`.
     #[doc(hidden)]
-    pub async fn import_chats(&self, steps: Vec<Step>) -> Result<Imported, RoomError> {
+    pub async fn import_steps(&self, steps: Vec<Step>) -> Result<Imported, RoomError> {
         self.ask_for_chat(Request::Import(steps), Response::imported)
             .await
     }

@@ -113,6 +113,7 @@ pub use wiber_protocol::{
         conversation::{Conversation, ConversationPage, LastMessage},
         data::Data,
         export::ExportPage,
+        import::{ImportMistake, ImportSummary},
         labels::{Json, SettingsChange},
         list_lines::ConversationQuery,
         message::{Message as ChatMessage, MessagePage, Reaction},

@@ -47,6 +47,20 @@ describe("a chat", { skip: isOlder }, () => {
     assert(isRecent(messages[0]?.time));
   });
 
+  test("an import stores nothing of lines with a mistake, and a report declares its queue", async () => {
+    const room = { type: "room", channel: "moved" };
+    const lines = [room, { type: "participant", channel: "moved", user: "ada" }];
+    const message = '{"type": "message", "channel": "moved", "time": "2020-01-01", "data": "hi"}';
+    assert.deepEqual(
+      (await chat.importChats([...lines, "[]"], { dryRun: true })).mistakes.map(({ line }) => line),
+      [3],
+    );
+    await assert.rejects(chat.importChats([...lines, message, "[]"]), /nothing is imported: line 4/);
+    const summary = await chat.importChats([...lines, message]);
+    assert.deepEqual(summary, { chats: 1, messages: 1, skipped: 0, kept: [], mistakes: [] });
+    assert(await chat.report("moved", 1, "ada", "old", { queue: "undeclared" }));
+  });
+
   test("the shared examples read as they were sent", async () => {
     const examples: Examples = JSON.parse(readFileSync(new URL("../tests/messages.json", import.meta.url), "utf8"));
     await chat.addParticipant("examples", "ada");

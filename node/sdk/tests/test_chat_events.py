@@ -8,6 +8,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
+import pytest
 import wiber
 from chat_users import Gateway, User
 from conftest import Start
@@ -159,3 +160,48 @@ def test_emptied_outlives_its_topic_and_a_ttl_makes_none(own_node: Nodes, start:
         ("edited", {"channel": "team", "offset": 2, "record": 3, "user": "ada"}),
         ("emptied", {"channel": "team", "before": 4}),
     ]
+
+
+@pytest.mark.parametrize("restored", ["team", "chat"])
+def test_a_message_that_waits_for_its_job_gets_it_after_a_restore(
+    restored: str, own_node: Nodes, start: Start, tmp_path: Path
+) -> None:
+    gateway = start_with_events(own_node, start, tmp_path)
+    backup = str(own_node.folder / "backup")
+    with wiber.Client(own_node.addresses) as client:
+        chat = wiber.Chat(client=client)
+        chat.add_participant("team", "ada")
+        chat.send("team", "ada", "has its job")
+        wait_for("the first job", lambda: jobs(own_node))
+        gateway.program.process.kill()
+        gateway.program.process.wait()
+        chat.send("team", "ada", "waits")
+        own_node.wiber("backup", backup)
+        own_node.wiber("restore", backup, f"--topic={restored}", "--replace")
+        start_with_events(own_node, start, tmp_path)
+        chat.add_participant("team", "ada")
+        chat.send("team", "ada", "comes later")
+        wait_for("the last job", lambda: jobs(own_node)[-1][1].get("offset") == 3)
+    assert [job["offset"] for name, job in jobs(own_node) if name == "message"] == [1, 2, 3]
+
+
+def test_the_rows_for_emptied_have_a_limit(start: Start, tmp_path: Path) -> None:
+    node = Nodes(tmp_path / "node", 1)
+    node.config.write_text(node.config.read_text() + "limits: {max_topics: 12}\n")
+    try:
+        node.start()
+        start_with_events(node, start, tmp_path).program.process.kill()
+        with wiber.Client(node.addresses) as client:
+            chat = wiber.Chat(client=client)
+            for number in range(12):
+                chat.send(f"dm:ada:u{number}", "ada", "hi")
+                node.wiber("topics", "delete", f"dm:ada:u{number}", "--yes")
+            with pytest.raises(wiber.Refused, match="topics"):
+                chat.send("dm:ada:bob", "ada", "hi")
+            with pytest.raises(wiber.Refused, match="topics"):
+                chat.add_participant("team", "ada")
+            start_with_events(node, start, tmp_path)
+            wait_for("the jobs", lambda: [name for name, _ in jobs(node)] == ["emptied"] * 12)
+            assert chat.send("dm:ada:bob", "ada", "hi").offset
+    finally:
+        node.end()

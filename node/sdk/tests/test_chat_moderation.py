@@ -189,6 +189,7 @@ def test_a_report_has_each_of_many_large_versions_and_no_hidden_message(own_node
             chat.edit("team", 2, f"{version} " + '"' * 60_000)
         own_node.wiber("chats", "report", "team", "ada", "2", "long", "--queue=reports")
         assert not chat.report("team", 2, "ada", "again", queue="reports")
+        assert chat.report("team", 2, "ada", "again", queue="undeclared")
         with pytest.raises(wiber.Refused, match="no_such_message"):
             chat.report("team", 1, "ada", "hidden", queue="reports")
     versions = reports(own_node)[0]["versions"]

@@ -242,3 +242,40 @@ def test_an_erasure_finds_the_senders_of_a_restored_room(
         for person, left in ("ada", {"bob"}), ("bob", set()):
             assert chat.erase_user(person, rooms=True).messages == 3
             assert {of.user for of in chat.messages("team").messages} == left
+
+
+def test_a_library_imports_what_it_has_exported(own_node: Nodes, new_node: Nodes) -> None:
+    dice = random.Random(2)
+    with wiber.Client(own_node.addresses) as old_client, wiber.Client(new_node.addresses) as new_client:
+        old, new = wiber.Chat(client=old_client), wiber.Chat(client=new_client)
+        for number in range(200):
+            act(old, dice, number)
+        lines = exported(own_node)
+        summary = new.import_chats(lines)
+        assert summary.messages == sum(line["type"] == "message" for line in lines) > 20
+        assert (summary.skipped, summary.kept) == (0, [])
+        for person in PEOPLE:
+            rows = old.conversations(person).items
+            assert [(of.topic, of.unread) for of in new.conversations(person).items] == [
+                (of.topic, of.unread) for of in rows
+            ]
+            for row in rows:
+                texts = [[of.data for of in chat.messages(row.topic, user=person).messages] for chat in (old, new)]
+                assert texts[0] == texts[1]
+        repeat = new.import_chats(map(json.dumps, lines))
+        assert (repeat.skipped, len(repeat.kept)) == (summary.messages, summary.chats)
+
+
+def test_a_call_with_a_mistake_or_beyond_a_limit_imports_nothing(new_node: Nodes) -> None:
+    with wiber.Client(new_node.addresses) as client:
+        chat = wiber.Chat(client=client)
+        lines: list[Any] = ["\ufeff" + json.dumps(ROOM), "", message(), message(time="soon"), "[1]"]
+        assert [of.line for of in chat.import_chats(lines, dry_run=True).mistakes] == [4, 5]
+        with pytest.raises(wiber.Refused, match=r"nothing is imported: line 4: .*time"):
+            chat.import_chats(lines)
+        rooms = [{"type": "room", "channel": f"room{number}"} for number in range(300)]
+        for large in rooms, [""] * 10_001, [ROOM, message(data="x" * 1_000_000)], [ROOM, message(data="x" * 2_000_000)]:
+            with pytest.raises((wiber.Refused, ValueError), match="use `wiber chats import`"):
+                chat.import_chats(large)
+        assert len(exported(new_node)) == 2
+        assert chat.import_chats(rooms[:200]).chats == 200

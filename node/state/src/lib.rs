@@ -368,7 +368,9 @@ impl State {
         self.check_restores()?;
         self.check_markers()?;
         self.check_rooms()?;
-        self.app_queues.check(&self.topics)?;
+        self.app_queues.check(&self.topics, |name| {
+            self.restores.is_restoring(name) || self.sweeps.is_deleting(name)
+        })?;
         // Check that no record copied by log cleaning lies in the deleted part of the log, which ends at `cut`.
         //
         // Skip this until the entry that ordered the deletion is applied, because a state loaded from a snapshot

@@ -316,6 +316,10 @@ mutants! {
     UnreadEstimated,
     /// A person's settings for a chat are not saved with the index.
     SettingsNotSaved,
+    /// An imported record is stored wherever its chat ends.
+    ChatImportNotFenced,
+    /// An erasure does not learn who wrote in a topic before it became a room.
+    SurveyMissesSenders,
     /// A queue with events gets no job when a chat is purged or deleted.
     EmptiedUntold,
     /// Only the newest of the messages that one notice erases gets its job.

@@ -88,7 +88,7 @@ impl Restores {
     }
 
     #[inline]
-    pub(crate) fn is_restoring(&self, topic: &str) -> bool {
+    pub fn is_restoring(&self, topic: &str) -> bool {
         !self.open.is_empty() && self.token_for_topic(topic).is_some()
     }
 

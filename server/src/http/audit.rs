@@ -72,9 +72,11 @@ const UNAUDITED_PATHS: &[&str] = &[
 ];
 /// This read is audited, because it can return all messages of all users.
 const EXPORT_PATH: &str = "/api/chat/export";
-/// The suffixes of the paths whose arguments are part of a job, such as its id or a report's reason. Their audit lines
-/// show only the queue.
-const JOB_PATH_SUFFIXES: [&str; 6] = [
+/// The suffixes of the paths whose arguments are part of a job, such as its id or a report's reason, or are imported
+/// messages. Their audit lines show only the queue.
+const JOB_PATH_SUFFIXES: [&str; 8] = [
+    "/api/chat/import",
+    "/api/fn/import_chats",
     "/api/chat/report",
     "/api/fn/report_message",
     "/job/cancel",

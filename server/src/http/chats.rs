@@ -1,10 +1,10 @@
-//! The routes for the data of rooms, people's settings and blocks, reports, and exports. All of them are safe to repeat.
+//! The routes for the data of rooms, people's settings and blocks, reports, exports and imports. All of them are safe to repeat.
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
-use wiber_client::{BlockPage, ExportPage, Json as AnyJson, Report, Reported, SettingsChange};
+use wiber_client::{BlockPage, ExportPage, ImportSummary, Json as AnyJson, Report, Reported, SettingsChange};
 use wiber_protocol::{
     chat::{
         conversation::check_person,
@@ -50,6 +50,10 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .summary("export_chats", "Export conversations and rooms")
         .details("Returns a page of the lines that `wiber chats export` writes.")
         .errors(&[409])
+        .for_operate("POST /api/chat/import", import)
+        .summary("import_chats", "Import conversations and rooms")
+        .details("Takes whole chats in the form of an export. Stores nothing if a line has a mistake.")
+        .errors(&[409, 504, 507])
 }
 
 /// Reads a key that takes any JSON value. `null` counts as missing.
@@ -241,4 +245,38 @@ async fn export(
             .export_chats(query.user.as_deref(), query.after.as_deref())
             .await?,
     ))
+}
+
+#[derive(JsonSchema)]
+struct ChatImport {
+    /// Each is a JSON object, or its text. At most 1 MB, 10,000 lines and about 200 chats.
+    #[schemars(with = "Vec<AnyJson>")]
+    lines: Vec<String>,
+    /// Returns all mistakes, and stores nothing.
+    #[schemars(default)]
+    dry_run: bool,
+}
+
+impl FromParams for ChatImport {
+    const NAMES: &'static [&'static str] = &["lines", "dry_run"];
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        Ok(Self {
+            lines: Params::given("lines", params.import_lines()?)?,
+            dry_run: params.flag("dry_run")?,
+        })
+    }
+}
+
+async fn import(
+    State(gateway): State<GatewayState>,
+    JsonBody(import): JsonBody<ChatImport>,
+) -> Result<Json<ImportSummary>, ApiError> {
+    let client = gateway.messages.running_client()?;
+    let summary = if import.dry_run {
+        client.check_chats(import.lines).await
+    } else {
+        client.import_chats(import.lines).await
+    };
+    summary.map(Json).map_err(change_error)
 }

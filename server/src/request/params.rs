@@ -13,7 +13,7 @@ use serde::{
 };
 use serde_json::{Value, value::RawValue};
 use wiber_protocol::{
-    chat::data::Data,
+    chat::{data::Data, import::ImportLines},
     jobs::DeferScope,
     line::{Consistency, LineError, parse_seconds},
     quantity::{json_rounded_up, rounded_up},
@@ -92,7 +92,8 @@ pub(crate) struct Params {
     values: Vec<(String, Value)>,
     /// How error messages refer to a parameter: as `parameter` in a query, and as `key` in a JSON object.
     noun: &'static str,
-    /// The value of the key `data` as it is written, if that can be the data of a message.
+    /// The value of the key `data` as it is written, if that can be the data of a message. In an import of chats, that
+    /// of `lines`.
     raw_data: Option<Box<RawValue>>,
 }
 
@@ -139,10 +140,13 @@ impl Params {
         let raw_data = has_data
             .then(|| serde_json::from_slice::<RawData>(json).ok())
             .flatten();
+        let raw_lines = (names.contains(&"lines"))
+            .then(|| serde_json::from_slice::<RawLines>(json).ok())
+            .flatten();
         Ok(Self {
             values,
             noun: "key",
-            raw_data: raw_data.map(|raw| raw.data),
+            raw_data: raw_data.map(|raw| raw.data).or(raw_lines.map(|raw| raw.lines)),
         })
     }
 
@@ -290,6 +294,13 @@ impl Params {
             .map_err(|error| ApiError::invalid(format!("{error}.")))
     }
 
+    /// Returns the key `lines` of an import of chats.
+    pub(crate) fn import_lines(&self) -> Result<Option<Vec<String>>, ApiError> {
+        self.parsed("lines", "an array of objects", |_| {
+            ImportLines::lines_from_json(self.raw_data.as_ref()?.get())
+        })
+    }
+
     pub(crate) fn texts_by_name(&self, name: &str) -> Result<Option<BTreeMap<String, String>>, ApiError> {
         self.parsed(name, "an object of strings", |all| {
             BTreeMap::deserialize(all).ok()
@@ -421,6 +432,11 @@ fn truncate_for_error(text: &str) -> String {
 #[derive(Deserialize)]
 struct RawData {
     data: Box<RawValue>,
+}
+
+#[derive(Deserialize)]
+struct RawLines {
+    lines: Box<RawValue>,
 }
 
 /// The keys and values of a JSON object. Repeated keys are kept, so that they can be reported as an error.

@@ -10,6 +10,7 @@ mod exporting;
 mod extent;
 mod hidden;
 mod importing;
+mod importing_lines;
 mod labels;
 mod lists;
 mod markers;
@@ -107,6 +108,9 @@ impl Calls {
                 Response::Exported(Box::pin(self.export(person.as_deref(), after.as_deref())).await?)
             }
             Request::Import(steps) => Response::Imported(Box::pin(self.import(steps)).await?),
+            Request::ImportLines(import) => {
+                Response::ImportedLines(Box::pin(self.import_lines(import)).await?)
+            }
             _ => return Err(WriteError::Invalid(LineError::Unknown).into()),
         })
     }

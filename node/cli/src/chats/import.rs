@@ -8,27 +8,20 @@ use std::{
 };
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use bytes::BytesMut;
 use wiber_api::words::count_with_noun;
 use wiber_client::{Client, RoomError};
-use wiber_protocol::{
-    chat::import::{Imported, MAX_FILLERS, MAX_STEPS, Step, StepKind},
-    put,
-};
+use wiber_import::{Entry, Plan, Steps};
+use wiber_protocol::chat::import::{Imported, Step};
 
-use super::plan::{Plan, Steps};
+use super::spool::FileSpool;
 use crate::{
     output::{print, warn},
     progress::Progress,
     publish::lines::Lines,
 };
 
-/// A request is sent once it has this size, so that it holds up the users' messages only briefly.
-const REQUEST_BYTES: usize = 128 << 10;
 /// A warning names this many chats.
 const NAMED_CHATS: usize = 10;
-/// Each long gap takes a commit, and a request must end before its time is over.
-const LONG_GAPS_PER_REQUEST: u32 = 32;
 /// How often a request is made whose outcome stays unknown.
 const ATTEMPTS: usize = 3;
 /// Without `--dry-run`, the import stops after this many mistakes.
@@ -60,7 +53,8 @@ async fn read(
     file.rewind()?;
     let mut progress = Progress::new(Some(file.metadata()?.len())).with_verb(verb);
     let mut lines = Lines::read(file.try_clone()?, true).for_json();
-    let mut plan = Plan::new(chrono::Utc::now().timestamp_millis())?;
+    let spool = FileSpool::new().context("cannot create a temporary file")?;
+    let mut plan = Plan::new(chrono::Utc::now().timestamp_millis(), Box::new(spool));
     let mut mistakes = 0;
     let reading = async {
         while let Some(batch) = lines.next().await.context("cannot read the file")? {
@@ -113,42 +107,23 @@ impl Steps for Discarded {
 
 struct Requests<'a> {
     client: &'a Client,
-    steps: Vec<Step>,
-    /// Shows the size of `steps`.
-    encoded: BytesMut,
-    long_gaps: u32,
-    /// The newest offset that a step of the current chat has.
-    chat_end: u64,
+    entry: Entry,
     done: Imported,
 }
 
 impl Steps for Requests<'_> {
     async fn add(&mut self, step: Step) -> anyhow::Result<()> {
-        put!(&mut self.encoded, step);
-        let chat_end = match &step.kind {
-            StepKind::Begin { .. } => 0,
-            StepKind::Record(record) => record.offset,
-            StepKind::Gap { last } => *last,
-            _ => self.chat_end,
-        };
-        self.long_gaps += u32::from(chat_end > self.chat_end + MAX_FILLERS);
-        self.chat_end = chat_end;
-        self.steps.push(step);
-        if self.steps.len() == MAX_STEPS
-            || self.encoded.len() >= REQUEST_BYTES
-            || self.long_gaps == LONG_GAPS_PER_REQUEST
-        {
+        self.entry.push(step);
+        if self.entry.is_full() {
             self.end_entry().await?;
         }
         Ok(())
     }
 
     async fn end_entry(&mut self) -> anyhow::Result<()> {
-        let steps = std::mem::take(&mut self.steps);
-        self.encoded.clear();
-        self.long_gaps = 0;
+        let steps = self.entry.take();
         for attempt in (1..=ATTEMPTS).filter(|_| !steps.is_empty()) {
-            match self.client.import_chats(steps.clone()).await {
+            match self.client.import_steps(steps.clone()).await {
                 Err(RoomError::Unconfirmed(_)) if attempt < ATTEMPTS => {}
                 result => {
                     let done = result?;
@@ -195,10 +170,7 @@ pub(super) async fn run(client: &Client, path: &Path) -> anyhow::Result<()> {
         .context("nothing is imported")?;
     let mut requests = Requests {
         client,
-        steps: Vec::new(),
-        encoded: BytesMut::new(),
-        long_gaps: 0,
-        chat_end: 0,
+        entry: Entry::default(),
         done: Imported::default(),
     };
     let plan = read(&file, &mut requests, "imported", 0).await;

@@ -3,18 +3,22 @@
 use std::{fs::File, io, os::unix::fs::FileExt as _};
 
 use bytes::BytesMut;
-use wiber_protocol::codec::{Reader, Wire};
+use wiber_import::Spool;
+use wiber_protocol::{
+    chat::import::ImportedRecord,
+    codec::{Reader, Wire as _},
+};
 
 const LENGTH_BYTES: usize = size_of::<u64>();
 
-pub(super) struct Spool {
+pub(super) struct FileSpool {
     file: File,
     /// The items lie between these two positions of the file.
     head: u64,
     tail: u64,
 }
 
-impl Spool {
+impl FileSpool {
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
             file: tempfile::tempfile()?,
@@ -22,8 +26,10 @@ impl Spool {
             tail: 0,
         })
     }
+}
 
-    pub(super) fn push(&mut self, item: &impl Wire) -> io::Result<()> {
+impl Spool for FileSpool {
+    fn push(&mut self, item: ImportedRecord) -> io::Result<()> {
         let mut bytes = BytesMut::zeroed(LENGTH_BYTES);
         item.put(&mut bytes);
         let length = (bytes.len() - LENGTH_BYTES) as u64;
@@ -33,7 +39,7 @@ impl Spool {
         Ok(())
     }
 
-    pub(super) fn pop<T: Wire>(&mut self) -> io::Result<Option<T>> {
+    fn pop(&mut self) -> io::Result<Option<ImportedRecord>> {
         if self.head == self.tail {
             self.head = 0;
             self.tail = 0;

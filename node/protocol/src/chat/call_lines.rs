@@ -24,7 +24,7 @@ const USAGE_ROOM: LineError = LineError::Usage(
      ROOM LIST <room> [--after <person>] [--limit <n>]",
 );
 const USAGE_CALL: LineError = LineError::Usage(
-    "CALL edit|react|messages|set|blocks|report|room|set_room|unread_total|export <JSON object>",
+    "CALL edit|react|messages|set|blocks|report|room|set_room|unread_total|export|import <JSON object>",
 );
 const USAGE_ROOMS: LineError = LineError::Usage("ROOMS [--after <room>] [--limit <n>]");
 const USAGE_BLOCK: LineError = LineError::Usage("BLOCK <person> <other>, or UNBLOCK <person> <other>");
@@ -205,6 +205,7 @@ pub fn write_response(response: &Response, out: &mut Vec<u8>) {
         Response::UnreadTotal(total) => push_json(out, "OK result", &json!({"unread_total": total})),
         Response::Reported(reported) => push_json(out, "OK result", reported),
         Response::Exported(page) => push_json(out, "OK result", page),
+        Response::ImportedLines(summary) => push_json(out, "OK result", summary),
         // No line asks for these.
         Response::Unread(_) | Response::Rows(_) | Response::Imported(_) => LineError::Unknown.write(out),
     }

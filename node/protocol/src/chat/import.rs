@@ -7,6 +7,9 @@
 
 use std::sync::Arc;
 
+use serde::Serialize;
+use serde_json::value::RawValue;
+
 pub use crate::chat::update::{ImportedParticipant, Place};
 use crate::{
     chat::{
@@ -30,6 +33,10 @@ pub const MAX_FILLERS: u64 = 16;
 /// See [`ImportedParticipant::own`]. With more runs, the count of unread messages is beyond its limit anyway.
 #[expect(clippy::cast_possible_truncation, reason = "a small constant")]
 pub const MAX_OWN_RUNS: usize = 2 * EXACT_UNREAD as usize;
+
+/// The limits of [`ImportLines`].
+const MAX_LINES: usize = 10_000;
+const MAX_LINES_BYTES: usize = 1_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
@@ -91,6 +98,60 @@ pub struct Imported {
     pub skipped: u64,
     /// These chats existed already, and their participants and data stay as they are.
     pub kept_chats: Vec<Arc<str>>,
+}
+
+/// Whole chats in the form of an export, which the node itself turns into steps.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImportLines {
+    pub lines: Vec<String>,
+    /// Only checks the lines.
+    pub is_dry_run: bool,
+}
+
+/// What an import of lines has found and done.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ImportSummary {
+    /// The number of conversations and rooms in the lines.
+    pub chats: u64,
+    /// The number of messages in the lines.
+    pub messages: u64,
+    /// The cluster had passed the offsets of this many of them.
+    pub skipped: u64,
+    /// These chats existed already, and stay as they are.
+    pub kept: Vec<String>,
+    /// Only a dry run has any.
+    pub mistakes: Vec<ImportMistake>,
+}
+
+/// A line that cannot be imported.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ImportMistake {
+    /// The first line has the number 1.
+    pub line: u64,
+    pub cause: String,
+}
+
+impl ImportLines {
+    /// Reads an array, whose items are objects or their texts. Each keeps its spelling.
+    pub fn lines_from_json(array: &str) -> Option<Vec<String>> {
+        let items: Vec<&RawValue> = serde_json::from_str(array).ok()?;
+        let text =
+            |item: &RawValue| serde_json::from_str(item.get()).unwrap_or_else(|_| item.get().to_owned());
+        Some(items.into_iter().map(text).collect())
+    }
+
+    pub fn check(&self) -> Result<(), LineError> {
+        let bytes: usize = self.lines.iter().map(String::len).sum();
+        let rule =
+            "one call imports at most 10000 lines and 1 MB; pass fewer chats, or use `wiber chats import`";
+        ensure(
+            self.lines.len() <= MAX_LINES && bytes <= MAX_LINES_BYTES,
+            LineError::Usage(rule),
+        )
+    }
 }
 
 /// Checks that `name` is a room, or a conversation in the spelling that users have a right to.
@@ -169,4 +230,7 @@ wire! { Compact:
     struct ImportedRecord { offset, user, time_ms, content }
     enum Content { 0 => Message { id, data, is_quiet, is_behind }, 1 => Amendment { target, action } }
     struct Imported { stored, skipped, kept_chats }
+    struct ImportLines { lines, is_dry_run }
+    struct ImportSummary { chats, messages, skipped, kept, mistakes }
+    struct ImportMistake { line, cause }
 }

@@ -26,7 +26,7 @@ use crate::{
         calls::{Allowance, Call, Caller, Declined, Reply, pickers},
         conversation::{check_person, people_of, side_of},
         export::ExportPage,
-        import::{Imported, MAX_STEPS, Step, check_chat},
+        import::{ImportLines, ImportSummary, Imported, MAX_STEPS, Step, check_chat},
         labels::{Json, Labels, PersonalRows, SettingsChange},
         message::MessagePage,
         rooms::{BlockPage, check_room},
@@ -81,6 +81,7 @@ pub enum Request {
         after: Option<String>,
     },
     Import(Vec<Step>),
+    ImportLines(ImportLines),
 }
 
 /// Changes the settings of `caller` for one conversation or room.
@@ -158,6 +159,7 @@ pub enum Response {
     Reported(Reported),
     Exported(ExportPage),
     Imported(Imported),
+    ImportedLines(ImportSummary),
     /// News that have labels. See [`LabelledChanges`].
     Labelled(Labels, Reply),
 }
@@ -295,6 +297,7 @@ impl Request {
                 chats.try_for_each(|chat| check_chat(&chat[0].channel))?;
                 steps.iter().try_for_each(|step| step.kind.check())
             }
+            Self::ImportLines(import) => import.check(),
             Self::Delete(deletion) => {
                 check_topic(&deletion.topic)?;
                 (deletion.caller.as_ref()).map_or(Ok(()), |caller| check_person(&caller.person))
@@ -312,6 +315,7 @@ impl Request {
             | Self::SetRoomData { .. }
             | Self::Report(_)
             | Self::Import(_) => true,
+            Self::ImportLines(import) => !import.is_dry_run,
             Self::Messages(_)
             | Self::Unread(_)
             | Self::RoomData(_)
@@ -380,6 +384,7 @@ pickers! { Response:
     reported: Reported(Reported),
     exported: Exported(ExportPage),
     imported: Imported(Imported),
+    imported_lines: ImportedLines(ImportSummary),
 }
 
 impl Response {

@@ -6,6 +6,7 @@ export type {
   ChatMessage,
   Conversation,
   Erased,
+  Imported,
   LastMessage,
   MessageJob,
   MessagePage,

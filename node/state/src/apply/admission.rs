@@ -268,7 +268,9 @@ impl State {
         let topic = topic.filter(|topic| topic.exists());
         if topic.is_none() {
             claims.new_topics.insert(&record.topic);
-            if (self.topics.len() + claims.new_topics.len()) as u64 > limits.topics {
+            if (self.topics.len() + claims.new_topics.len()) as u64 > limits.topics
+                || self.has_too_many_untold_chats() && self.is_chat(&record.topic)
+            {
                 return Some(PublishOutcome::TooManyTopics);
             }
         }

@@ -17,6 +17,7 @@ use wiber_protocol::{
     restore::{Begun, Restored},
     rpc::PublishOutcome,
     topic_op::TopicAction,
+    upkeep::HISTORY_FORMAT,
     work_op::WorkAction,
 };
 
@@ -204,7 +205,10 @@ impl State {
                     .map_err(PublishOutcome::Schedule)?;
             }
             (RestorePart::End, true) => {
-                self.restores.end(token, true);
+                let restore = self.restores.end(token, true).unwrap_or_default();
+                for name in restore.topics.keys() {
+                    self.app_queues.forget_lost_messages(name, &self.topics);
+                }
                 self.jobs.news.concerns_all = true;
             }
             _ => return Err(INVALID_RECORD),
@@ -291,13 +295,8 @@ impl State {
             self.restores.open.len() - earlier.len() < MAX_RESTORES,
             PublishOutcome::TopicFull,
         )?;
-        for token in earlier {
-            self.abort_restore(token);
-        }
-        for name in topics.keys() {
-            self.clear_topic(name);
-        }
-        let topics = topics.into_keys().map(|name| (name, None)).collect();
+        let names: Vec<_> = topics.into_keys().collect();
+        let topics = names.iter().map(|name| (name.clone(), None)).collect();
         self.restores.open.insert(
             token,
             Restore {
@@ -307,7 +306,19 @@ impl State {
                 ..Restore::default()
             },
         );
+        for token in earlier {
+            self.abort_restore(token);
+        }
+        for name in &names {
+            self.clear_topic(name);
+        }
         Ok(())
+    }
+
+    /// Returns whether the deletion of a topic leaves the positions of `--app-queue`, because a restore brings the topic
+    /// back. So the messages that wait for their jobs still get them.
+    pub(super) fn keeps_announcing(&self, name: &str) -> bool {
+        self.format.at_least(HISTORY_FORMAT) && self.restores.is_restoring(name)
     }
 
     /// Ends a restore, and deletes what it has stored.

@@ -192,7 +192,7 @@ impl State {
                     && self.schedules.remove_some(name, work)
                     && self.consumers.remove_some(name, work)
                     && self.streams.tasks.remove_some(name, None, work)
-                    && self.app_queues.forget_topic(name, work)
+                    && (self.keeps_announcing(name) || self.app_queues.forget_topic(name, work))
                     && self.empty_room(name, work);
                 if is_complete {
                     self.topics.delete(name, self.clock_ms);

@@ -149,6 +149,17 @@ impl AppQueues {
         }
     }
 
+    /// Forgets the waiting messages of a restored topic that its backup lacks.
+    pub(crate) fn forget_lost_messages(&mut self, name: &Arc<str>, topics: &Topics) {
+        let end = topics.existing(name).map_or(0, |topic| topic.high_watermark);
+        for queue in self.queues.keys().cloned().collect::<Vec<_>>() {
+            let key = (queue, name.clone());
+            if self.waiting.get(&key).is_some_and(|first| *first > end) {
+                self.remove(&key);
+            }
+        }
+    }
+
     /// Forgets a topic that is being deleted, which may be one of the queues. Returns false if `work` has run out first.
     pub(crate) fn forget_topic(&mut self, name: &Arc<str>, work: &mut WorkBudget) -> bool {
         self.queues.remove(name);
@@ -206,7 +217,8 @@ impl AppQueues {
                 .sum::<usize>()) as u64
     }
 
-    pub(crate) fn check(&self, topics: &Topics) -> CheckResult {
+    /// `is_replaced` tells the topics that are being restored or deleted.
+    pub(crate) fn check(&self, topics: &Topics, is_replaced: impl Fn(&str) -> bool) -> CheckResult {
         Invariant::Rooms.require(
             self.waiting_bytes == self.waiting.keys().map(row_bytes).sum::<usize>(),
             &[],
@@ -218,7 +230,7 @@ impl AppQueues {
             let holds = topics
                 .existing(name)
                 .is_some_and(|topic| *first <= topic.high_watermark);
-            Invariant::Rooms.require(holds, &[queue, name])
+            Invariant::Rooms.require(holds || is_replaced(name), &[queue, name])
         })
     }
 }

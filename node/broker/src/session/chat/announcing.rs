@@ -64,12 +64,11 @@ impl Calls {
             return self.change(queue, ChatChange::BeginAnnouncing, is_ready).await;
         }
         let is_due = || {
-            let queues = &replica.state.read().app_queues;
-            queues
-                .waiting(queue, "")
-                .chain(queues.emptied(queue, ""))
-                .next()
-                .is_some()
+            let state = replica.state.read();
+            let mut waiting = state.app_queues.waiting(queue, "");
+            let has_work = waiting.any(|(name, _)| !state.restores.is_restoring(name))
+                || state.app_queues.emptied(queue, "").next().is_some();
+            has_work && !state.restores.is_restoring(queue)
         };
         if !is_due() && (timeout(MAX_WAIT, changes.changed()).await.is_err() || !is_due()) {
             return Ok(false);

@@ -43,14 +43,19 @@ fn other_messages(channel: &str, offset: u64) -> CallError {
 }
 
 impl Calls {
+    pub(super) async fn authorize_import(&self, steps: &[Step]) -> Result<(), CallError> {
+        for chat in steps.chunk_by(|one, next| one.channel == next.channel) {
+            let channel = &chat[0].channel;
+            self.session.authorize(SubjectUse::manage(channel, None)).await?;
+            self.session.authorize(SubjectUse::publish(channel, None)).await?;
+            self.session.check_reader(channel)?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn import(&self, steps: Vec<Step>) -> Result<Imported, CallError> {
         let importing = async {
-            for chat in steps.chunk_by(|one, next| one.channel == next.channel) {
-                let channel = &chat[0].channel;
-                self.session.authorize(SubjectUse::manage(channel, None)).await?;
-                self.session.authorize(SubjectUse::publish(channel, None)).await?;
-                self.session.check_reader(channel)?;
-            }
+            self.authorize_import(&steps).await?;
             self.replica_with_updates().await?;
             let replica = self.session.strong_replica().await?;
             let mut import = Import {

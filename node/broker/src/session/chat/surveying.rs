@@ -7,7 +7,10 @@ use std::{
 };
 
 use wiber_protocol::chat::{message::Envelope, op::HISTORY_FORMAT, update::ChatUpdate};
-use wiber_state::{Committed, Query, Start, mutant};
+use wiber_state::{
+    Committed, Query, Start,
+    mutant::{self, Mutant},
+};
 
 use super::{CallError, Calls, summaries::cost_of};
 use crate::{platform::pauses::yield_if_slice_used, replica::Replica};
@@ -78,6 +81,9 @@ impl Calls {
             ControlFlow::Break(())
         };
         replica.visit_forwards(query, &mut visit).await?;
+        if mutant::is_broken(Mutant::SurveyMissesSenders) {
+            people.clear();
+        }
         let people = people.into_iter().collect();
         self.update(
             &room,

@@ -1,10 +1,12 @@
 //! Reads the JSON of the calls in which the backend must name a person or a queue, or that only the backend has.
 
 use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
 
 use super::{Report, Request, Setting, json::parse_arguments};
 use crate::chat::{
     calls::Caller,
+    import::ImportLines,
     labels::{Json, SettingsChange},
     rooms::DEFAULT_PAGE,
 };
@@ -73,6 +75,14 @@ struct Export {
     after: Option<String>,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Import {
+    lines: Box<RawValue>,
+    #[serde(default)]
+    dry_run: bool,
+}
+
 /// Returns `None` for an unknown `name`. A missing `user` or `queue` is empty in the request.
 pub(super) fn parse(name: &str, json: &[u8]) -> Option<Result<Request, String>> {
     Some(match name {
@@ -108,6 +118,13 @@ pub(super) fn parse(name: &str, json: &[u8]) -> Option<Result<Request, String>> 
         "export" => parse_arguments(json).map(|call: Export| Request::Export {
             person: call.user,
             after: call.after,
+        }),
+        "import" => parse_arguments(json).and_then(|call: Import| {
+            let lines = ImportLines::lines_from_json(call.lines.get()).ok_or("`lines` must be an array")?;
+            Ok(Request::ImportLines(ImportLines {
+                lines,
+                is_dry_run: call.dry_run,
+            }))
         }),
         _ => return None,
     })

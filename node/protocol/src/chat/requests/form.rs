@@ -97,6 +97,7 @@ impl Wire for Request {
             Self::AnnounceEvents { queue, limit } => put!(out, 28_u8, *queue, *limit),
             Self::Export { person, after } => put!(out, 29_u8, *person, *after),
             Self::Import(steps) => put!(out, 30_u8, *steps),
+            Self::ImportLines(import) => put!(out, 31_u8, *import),
         }
     }
 
@@ -140,6 +141,7 @@ impl Wire for Request {
                 after: reader.get(what)?,
             }),
             30 => reader.get(what).map(Self::Import),
+            31 => reader.get(what).map(Self::ImportLines),
             other => Err(DecodeError::unknown(what, other)),
         }
     }
@@ -161,6 +163,7 @@ impl Wire for Response {
             Self::Reported(reported) => put!(out, 24_u8, *reported),
             Self::Exported(page) => put!(out, 25_u8, *page),
             Self::Imported(imported) => put!(out, 26_u8, *imported),
+            Self::ImportedLines(summary) => put!(out, 28_u8, *summary),
             Self::Labelled(labels, reply) => {
                 put!(out, 27_u8, *labels);
                 put_reply(reply, out);
@@ -185,6 +188,7 @@ impl Wire for Response {
             25 => reader.get(what).map(Self::Exported),
             26 => reader.get(what).map(Self::Imported),
             27 => Ok(Self::Labelled(reader.get(what)?, read_reply(reader, what)?)),
+            28 => reader.get(what).map(Self::ImportedLines),
             other => Err(DecodeError::unknown(what, other)),
         }
     }

@@ -219,6 +219,38 @@ class Erased:
     messages: int
 
 
+@dataclass(frozen=True)
+class ImportMistake:
+    """A line that cannot be imported."""
+
+    #: The first line has the number 1.
+    line: int
+    cause: str
+
+
+@dataclass(frozen=True)
+class Imported:
+    """The answer to `Chat.import_chats`."""
+
+    #: The number of conversations and rooms in the lines.
+    chats: int
+    #: The number of messages in the lines.
+    messages: int
+    #: The cluster had passed the offsets of this many of them.
+    skipped: int
+    #: These chats existed already, and stay as they are.
+    kept: list[str]
+    #: Only a dry run has any.
+    mistakes: list[ImportMistake]
+
+
+def imported_of(of: dict[str, Any]) -> Imported:
+    mistakes = [ImportMistake(line=each["line"], cause=each["cause"]) for each in of["mistakes"]]
+    return Imported(
+        chats=of["chats"], messages=of["messages"], skipped=of["skipped"], kept=of["kept"], mistakes=mistakes
+    )
+
+
 def participant_of(row: dict[str, Any]) -> Participant:
     return Participant(row["user"], row["allow"], row["history"], row["joined_after"], row["read"])
 

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import json
-import operator
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any, Literal, get_args
 
 from ..connections.connection import Answer
@@ -15,6 +13,7 @@ from ..forms.chat import (
     ChatMessage,
     Conversation,
     Erased,
+    Imported,
     MessagePage,
     Page,
     Participant,
@@ -23,12 +22,14 @@ from ..forms.chat import (
     Room,
     Sent,
     conversation_of,
+    imported_of,
     message_of,
     message_page_of,
     participant_of,
 )
 from ..forms.errors import OutcomeUnknown, Refused
-from ..forms.message import JSON_TYPE, encoded, line, new_id, one_topic, required, word
+from ..forms.message import line, new_id, one_topic, word
+from .chat_arguments import as_json, call_keys, call_line, checked_flag, cursor, data_json, optional, person_word, whole
 from .client import Client, default_client
 from .people import check_person, checked_names
 
@@ -36,6 +37,8 @@ _RIGHTS: tuple[Right, ...] = get_args(Right)
 _MAX_OFFSET = 2**64 - 1
 #: The largest page of conversations that a node returns.
 _MAX_CONVERSATIONS = 200
+#: A node takes no longer line.
+_MAX_IMPORT_BYTES = 1 << 20
 #: The default of an argument for which `None` is a value.
 _KEEP: Any = object()
 
@@ -77,10 +80,15 @@ class Chat:
         """
         sent_id = new_id() if id is None else word(id, "an id")
         head = line(
-            "SEND", one_topic(topic), _person(sender), sent_id, seen=_optional(seen), quiet=_flag(quiet, "quiet")
+            "SEND",
+            one_topic(topic),
+            person_word(sender),
+            sent_id,
+            seen=optional(seen),
+            quiet=checked_flag(quiet, "quiet"),
         )
         try:
-            answer = await self._change(b"%b %b\n" % (head[:-1], _json_of(topic, data)))
+            answer = await self._change(b"%b %b\n" % (head[:-1], data_json(topic, data)))
         except OutcomeUnknown as error:
             error.ids = (sent_id,)
             raise
@@ -108,8 +116,8 @@ class Chat:
             seen: Recognises a late repeat, as for `send`.
             epoch: The `epoch` of the page from which `offset` comes. Default: any history.
         """
-        keys = _keys(topic, user=user, epoch=epoch, offset=offset, seen=seen)
-        return await self._amend("edit", {**keys, "data": _json_of(topic, data)}, id)
+        keys = call_keys(topic, user=user, epoch=epoch, offset=offset, seen=seen)
+        return await self._amend("edit", {**keys, "data": data_json(topic, data)}, id)
 
     edit = blocking(aedit)
 
@@ -129,8 +137,8 @@ class Chat:
         """Adds a person's reaction to a message, such as an emoji. `on=False` takes it back. The other options are
         those of `edit`.
         """
-        keys = _keys(topic, user=person, epoch=epoch, offset=offset, seen=seen)
-        return await self._amend("react", {**keys, "key": _json(key), "on": _json(_flag(on, "on"))}, id)
+        keys = call_keys(topic, user=person, epoch=epoch, offset=offset, seen=seen)
+        return await self._amend("react", {**keys, "key": as_json(key), "on": as_json(checked_flag(on, "on"))}, id)
 
     react = blocking(areact)
 
@@ -153,15 +161,15 @@ class Chat:
             user: Shows what this person may see, and marks their reactions as `mine`. Default: all messages.
             epoch: The `epoch` of the page from which the offset comes. Default: any history.
         """
-        keys = _keys(topic, user=user, epoch=epoch, limit=limit, before=before, after=after, around=around)
-        return message_page_of((await self._read(_call("messages", keys))).document)
+        keys = call_keys(topic, user=user, epoch=epoch, limit=limit, before=before, after=after, around=around)
+        return message_page_of((await self._read(call_line("messages", keys))).document)
 
     messages = blocking(amessages)
 
     @on_loop
     async def aconversations(self, person: str, *, after: str | None = None, limit: int = 20) -> Page[Conversation]:
         """Returns up to 200 of a person's conversations and rooms. The one with the newest message comes first."""
-        return await self._list_with_rooms(person, after=_cursor(after), limit=_number(limit))
+        return await self._list_with_rooms(person, after=cursor(after), limit=whole(limit))
 
     conversations = blocking(aconversations)
 
@@ -177,8 +185,8 @@ class Chat:
         """Records that `person` has read up to `offset`, by default everything. Returns the marker, which never moves
         back or past the end.
         """
-        until = _MAX_OFFSET if offset is None else _number(offset)
-        return int((await self._change(line("MARK", one_topic(topic), _person(person), until))).words[2])
+        until = _MAX_OFFSET if offset is None else whole(offset)
+        return int((await self._change(line("MARK", one_topic(topic), person_word(person), until))).words[2])
 
     mark_read = blocking(amark_read)
 
@@ -189,7 +197,7 @@ class Chat:
 
         To page backwards, pass the `offset` of a page's first message as `before`, until a page is empty.
         """
-        answer = await self._read(line("READ", one_topic(topic), last=_number(limit), before=_optional(before)))
+        answer = await self._read(line("READ", one_topic(topic), last=whole(limit), before=optional(before)))
         return list(map(message_of, answer.records))
 
     history = blocking(ahistory)
@@ -197,7 +205,7 @@ class Chat:
     @on_loop
     async def amessage(self, topic: str, offset: int) -> ChatMessage | None:
         """Returns the message that a job of `--app-queue` names, or `None` if it was deleted."""
-        found = await self.ahistory(topic, before=_number(offset) + 1, limit=1)
+        found = await self.ahistory(topic, before=whole(offset) + 1, limit=1)
         return found[0] if found and found[0].offset == offset else None
 
     message = blocking(amessage)
@@ -205,7 +213,7 @@ class Chat:
     @on_loop
     async def adelete_message(self, topic: str, offset: int) -> bool:
         """Deletes a message, and appends a notice of that. Returns `False` if it was deleted already."""
-        return await self._has_changed("DELETE", one_topic(topic), _number(offset))
+        return await self._has_changed("DELETE", one_topic(topic), whole(offset))
 
     delete_message = blocking(adelete_message)
 
@@ -229,7 +237,7 @@ class Chat:
         rights = ",".join(checked_names(allow, _RIGHTS, "allow")) or "none"
         if history not in ("all", "since_joining"):
             raise ValueError(f'history is "all" or "since_joining", not {history!r}')
-        command = line("ROOM ADD", one_topic(room), _person(person), allow=rights, history=history)
+        command = line("ROOM ADD", one_topic(room), person_word(person), allow=rights, history=history)
         return participant_of((await self._change(command)).document)
 
     add_participant = blocking(aadd_participant)
@@ -237,7 +245,7 @@ class Chat:
     @on_loop
     async def aremove_participant(self, room: str, person: str) -> bool:
         """Removes a person from a room. Returns `False` if they were not in it."""
-        return await self._has_changed("ROOM REMOVE", one_topic(room), _person(person))
+        return await self._has_changed("ROOM REMOVE", one_topic(room), person_word(person))
 
     remove_participant = blocking(aremove_participant)
 
@@ -245,7 +253,7 @@ class Chat:
     async def aparticipants(self, room: str, *, after: str | None = None, limit: int = 100) -> ParticipantPage:
         """Returns up to 1,000 of a room's participants, sorted by name."""
         command = line(
-            "ROOM LIST", one_topic(room), after=None if after is None else _person(after), limit=_number(limit)
+            "ROOM LIST", one_topic(room), after=None if after is None else person_word(after), limit=whole(limit)
         )
         page = (await self._read(command)).document
         return ParticipantPage(list(map(participant_of, page["participants"])), page["next_after"], page["count"])
@@ -255,7 +263,7 @@ class Chat:
     @on_loop
     async def arooms(self, *, after: str | None = None, limit: int = 100) -> Page[Room]:
         """Returns a page of all rooms, sorted by name."""
-        page = (await self._read(line("ROOMS", after=_cursor(after), limit=_number(limit)))).document
+        page = (await self._read(line("ROOMS", after=cursor(after), limit=whole(limit)))).document
         rooms = [Room(of["room"], of["participants"], of["high_watermark"]) for of in page["rooms"]]
         return Page(rooms, page["next_after"])
 
@@ -266,14 +274,16 @@ class Chat:
         """Gives a room up to 1 KiB of JSON, such as a title, and makes the topic a room. `None` removes the data.
         Returns `False` if nothing has changed.
         """
-        return await self._call_has_changed("set_room", {"room": _json(one_topic(room)), "data": _json_of(room, data)})
+        return await self._call_has_changed(
+            "set_room", {"room": as_json(one_topic(room)), "data": data_json(room, data)}
+        )
 
     set_room_data = blocking(aset_room_data)
 
     @on_loop
     async def aroom_data(self, room: str) -> Any:
         """Returns what `set_room_data` has stored, or `None`."""
-        return (await self._read(_call("room", {"room": _json(one_topic(room))}))).document["data"]
+        return (await self._read(call_line("room", {"room": as_json(one_topic(room))}))).document["data"]
 
     room_data = blocking(aroom_data)
 
@@ -288,12 +298,12 @@ class Chat:
             hidden: The row leaves the user's own list and the total until the next message. Default: as before.
             own: Up to 256 bytes of JSON for your application. `None` removes them. Default: as before.
         """
-        keys = _keys(topic, user=person, epoch=None)
+        keys = call_keys(topic, user=person, epoch=None)
         for name, value in ("muted", muted), ("hidden", hidden):
             if value is not None:
-                keys[name] = _json(_flag(value, name))
+                keys[name] = as_json(checked_flag(value, name))
         if own is not _KEEP:
-            keys["own"] = _json_of(topic, own)
+            keys["own"] = data_json(topic, own)
         return await self._call_has_changed("set", keys)
 
     set_chat = blocking(aset_chat)
@@ -301,7 +311,7 @@ class Chat:
     @on_loop
     async def aunread_total(self, person: str) -> int:
         """Returns the number for a person's badge: the unread messages outside muted and hidden rows, up to 1,000."""
-        answer = await self._read(_call("unread_total", {"user": _json(check_person(person))}))
+        answer = await self._read(call_line("unread_total", {"user": as_json(check_person(person))}))
         return int(answer.document["unread_total"])
 
     unread_total = blocking(aunread_total)
@@ -314,11 +324,18 @@ class Chat:
         report of this version is in the queue already.
 
         Args:
-            queue: The name of a queue that has been declared.
+            queue: The queue that gets the job. It is declared if it is missing.
             epoch: The `epoch` of the page from which `offset` comes. Default: any history.
         """
-        keys = _keys(topic, user=person, epoch=epoch, offset=offset)
-        answer = await self._change(_call("report", {**keys, "reason": _json(reason), "queue": _json(queue)}))
+        keys = call_keys(topic, user=person, epoch=epoch, offset=offset)
+        command = call_line("report", {**keys, "reason": as_json(reason), "queue": as_json(queue)})
+        try:
+            answer = await self._change(command)
+        except Refused as error:
+            if error.code != "no_such_queue":
+                raise
+            await self._change(line("QUEUE", word(queue, "the name of a queue")))
+            answer = await self._change(command)
         return not answer.document["duplicate"]
 
     report = blocking(areport)
@@ -331,17 +348,36 @@ class Chat:
             user: Exports only what this person can see. Default: everything.
             after: The `next_after` of the previous page. Default: the first page.
         """
-        keys = {"user": _json(None if user is None else check_person(user)), "after": _json(after)}
-        page = (await self._read(_call("export", keys))).document
+        keys = {"user": as_json(None if user is None else check_person(user)), "after": as_json(after)}
+        page = (await self._read(call_line("export", keys))).document
         return Page(page["lines"], page["next_after"])
 
     export = blocking(aexport)
 
     @on_loop
+    async def aimport_chats(self, lines: Iterable[Mapping[str, Any] | str], *, dry_run: bool = False) -> Imported:
+        """Imports whole chats from lines in the form of `export`: at most 1 MB, 10,000 lines and about 200 chats. Raises
+        `Refused`, and stores nothing, if a line has a mistake.
+
+        Args:
+            lines: Each is a dictionary, or its text as JSON.
+            dry_run: Returns all mistakes, and stores nothing.
+        """
+        if isinstance(lines, (str, bytes, Mapping)):
+            raise TypeError("lines is a list of dictionaries or of their texts, such as text.split('\\n')")
+        keys = {"lines": data_json("an import", list(lines)), "dry_run": as_json(checked_flag(dry_run, "dry_run"))}
+        command = call_line("import", keys)
+        if len(command) > _MAX_IMPORT_BYTES:
+            raise ValueError("one call imports at most 1 MB; pass fewer chats, or use `wiber chats import`")
+        return imported_of((await (self._read if dry_run else self._change)(command)).document)
+
+    import_chats = blocking(aimport_chats)
+
+    @on_loop
     async def ablocks(self, person: str, *, after: str | None = None, limit: int = 100) -> Page[str]:
         """Returns up to 1,000 names of those whom `person` blocks, sorted."""
-        keys = {"user": _json(check_person(person)), "after": _json(after), "limit": _json(_number(limit))}
-        page = (await self._read(_call("blocks", keys))).document
+        keys = {"user": as_json(check_person(person)), "after": as_json(after), "limit": as_json(whole(limit))}
+        page = (await self._read(call_line("blocks", keys))).document
         return Page(page["blocks"], page["next_after"])
 
     blocks = blocking(ablocks)
@@ -349,14 +385,14 @@ class Chat:
     @on_loop
     async def ablock(self, person: str, other: str) -> bool:
         """Stops `other` from writing to `person`, except in rooms. Returns `False` if `other` was blocked already."""
-        return await self._has_changed("BLOCK", _person(person), _person(other))
+        return await self._has_changed("BLOCK", person_word(person), person_word(other))
 
     block = blocking(ablock)
 
     @on_loop
     async def aunblock(self, person: str, other: str) -> bool:
         """Lets `other` write to `person` again. Returns `False` if `other` was not blocked."""
-        return await self._has_changed("UNBLOCK", _person(person), _person(other))
+        return await self._has_changed("UNBLOCK", person_word(person), person_word(other))
 
     unblock = blocking(aunblock)
 
@@ -365,7 +401,7 @@ class Chat:
         """Makes all gateways close a user's sockets, and refuse the user's tokens so far. Takes up to a second, so
         that a token which is signed afterwards is valid.
         """
-        [removal] = (await self._change(line("REMOVE", _person(person)))).document
+        [removal] = (await self._change(line("REMOVE", person_word(person)))).document
         # A token's `iat` has only whole seconds.
         await asyncio.sleep(1 - removal["at_ms"] % 1000 / 1000)
 
@@ -379,9 +415,9 @@ class Chat:
         Call `remove_user` first. If a conversation is protected against deletion, the call erases all others, and then
         raises `Refused` with the code `delete_denied`.
         """
-        command = line("ERASE", _person(person), messages=_flag(rooms, "rooms"))
+        command = line("ERASE", person_word(person), messages=checked_flag(rooms, "rooms"))
         # `REMOVED` needs the right to read all topics. Without that right, the list would silently omit conversations.
-        await self._read(line("REMOVED", _person(person)))
+        await self._read(line("REMOVED", person_word(person)))
         counts = await self._erase_rows(command)
         return Erased(await self._delete_conversations(person), **counts)
 
@@ -390,7 +426,7 @@ class Chat:
     async def _amend(self, name: str, keys: dict[str, bytes], id: str | int | None) -> Amended:
         sent_id = new_id() if id is None else word(id, "an id")
         try:
-            stored = (await self._change(_call(name, {**keys, "id": _json(sent_id)}))).document
+            stored = (await self._change(call_line(name, {**keys, "id": as_json(sent_id)}))).document
         except OutcomeUnknown as error:
             error.ids = (sent_id,)
             raise
@@ -444,68 +480,17 @@ class Chat:
         return await self._list(person, **options)
 
     async def _list(self, person: str, **options: object) -> Page[Conversation]:
-        page = (await self._read(line("CONVERSATIONS", _person(person), **options))).document
+        page = (await self._read(line("CONVERSATIONS", person_word(person), **options))).document
         return Page(list(map(conversation_of, page["conversations"])), page["next_after"])
 
     async def _has_changed(self, *words: object) -> bool:
         return (await self._change(line(*words))).words[2] == "true"
 
     async def _call_has_changed(self, name: str, keys: dict[str, bytes]) -> bool:
-        return (await self._change(_call(name, keys))).words[2] == "true"
+        return (await self._change(call_line(name, keys))).words[2] == "true"
 
     async def _change(self, command: bytes) -> Answer:
         return await (self._client or default_client())._cluster.ask(command, changes=True)
 
     async def _read(self, command: bytes) -> Answer:
         return await (self._client or default_client())._cluster.ask(command, reads=True)
-
-
-def _person(name: str) -> str:
-    return required(check_person(name), "a person's name")
-
-
-def _flag(value: object, name: str) -> bool:
-    if not isinstance(value, bool):
-        raise TypeError(f"{name} is True or False, not {value!r}")
-    return value
-
-
-def _number(number: int) -> int:
-    if operator.index(number) < 0:
-        raise ValueError(f"an offset or a limit is a whole number from 0 up, not {number!r}")
-    return int(number)
-
-
-def _optional(number: int | None) -> int | None:
-    return None if number is None else _number(number)
-
-
-def _cursor(after: str | None) -> str | None:
-    """Checks `after`, which can be longer than `word` allows."""
-    if after is not None and after.split() != [after]:
-        raise ValueError(f"after takes the next_after of the previous page, not {after!r}")
-    return after
-
-
-def _keys(topic: str, *, user: str | None, epoch: str | None, **numbers: int | None) -> dict[str, bytes]:
-    """Returns the given keys of a call, with their values as JSON."""
-    keys = {"channel": one_topic(topic), "user": None if user is None else check_person(user), "epoch": epoch}
-    given = {**keys, **{name: _optional(number) for name, number in numbers.items()}}
-    return {name: _json(value) for name, value in given.items() if value is not None}
-
-
-def _call(name: str, keys: dict[str, bytes]) -> bytes:
-    return b"CALL %b {%b}\n" % (name.encode(), b",".join(b"%b:%b" % (_json(key), of) for key, of in keys.items()))
-
-
-def _json(value: object) -> bytes:
-    return json.dumps(value, ensure_ascii=False).encode()
-
-
-def _json_of(topic: str, data: Any) -> bytes:
-    if data is None or isinstance(data, str):
-        return _json(data)
-    kind, body = encoded(data, f"the data for {topic}")
-    if kind != JSON_TYPE:
-        raise TypeError("a person sends a text or a JSON value, not bytes; store them elsewhere, and send their name")
-    return body

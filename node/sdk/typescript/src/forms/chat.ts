@@ -183,6 +183,20 @@ export interface Erased {
   messages: number;
 }
 
+/** The answer to `Chat.importChats`. */
+export interface Imported {
+  /** The number of conversations and rooms in the lines. */
+  chats: number;
+  /** The number of messages in the lines. */
+  messages: number;
+  /** The cluster had passed the offsets of this many of them. */
+  skipped: number;
+  /** These chats existed already, and stay as they are. */
+  kept: string[];
+  /** Only a dry run has any. The first line has the number 1. */
+  mistakes: { line: number; cause: string }[];
+}
+
 /** @internal */
 export type ParticipantFields = Omit<Participant, "joinedAfter"> & { joined_after: number };
 

@@ -9,6 +9,7 @@ import {
   type ConversationFields,
   conversationOf,
   type Erased,
+  type Imported,
   type MessagePage,
   type MessagePageFields,
   messageOf,
@@ -21,17 +22,33 @@ import {
   type Room,
   type Sent,
 } from "../forms/chat.js";
-import { checkPerson } from "../forms/conversation.js";
 import { codeOf, OutcomeUnknown, Refused } from "../forms/errors.js";
-import { checkedNames, line, newId, oneTopic, refuseOthers, required, word } from "../forms/line.js";
-import { encodedFor, StoredRecord } from "../forms/message.js";
+import { checkedNames, line, newId, oneTopic, refuseOthers, word } from "../forms/line.js";
+import { StoredRecord } from "../forms/message.js";
 import { sleep } from "../forms/time.js";
+import {
+  anObject,
+  anyone,
+  call,
+  cursor,
+  flag,
+  jsonOf,
+  named,
+  optional,
+  type PageOptions,
+  paging,
+  whole,
+} from "./chat-arguments.js";
 import { type Client, defaultClient } from "./client.js";
+
+export type { PageOptions };
 
 const RIGHTS: Right[] = ["sub", "pub", "hst", "prs"];
 const MAX_OFFSET = "18446744073709551615";
 /** The largest page of conversations that a node returns. */
 const MAX_CONVERSATIONS = 200;
+/** A node takes no longer line. */
+const MAX_IMPORT_BYTES = 1 << 20;
 
 export interface SendOptions {
   /** Within ten minutes, a message with the same id is stored once. The default is a new id. */
@@ -79,13 +96,6 @@ export interface ChatSettings {
   hidden?: boolean;
   /** Up to 256 bytes of JSON for your application. `null` removes them. The default keeps them. */
   own?: unknown;
-}
-
-export interface PageOptions {
-  /** The `nextAfter` of the previous page. The default is the first page. */
-  after?: string | null;
-  /** The maximum number of items. The default is 20 for a person's conversations, and otherwise 100. */
-  limit?: number;
 }
 
 /**
@@ -284,7 +294,7 @@ export class Chat {
   }
 
   /**
-   * Adds a job named "report" with all versions of a message that `person` can see. `queue` must have been declared.
+   * Adds a job named "report" with all versions of a message that `person` can see. A missing `queue` is declared.
    * Returns `false` if their report of this version is in the queue already.
    */
   async report(
@@ -297,7 +307,12 @@ export class Chat {
     const { queue, epoch, ...others } = anObject(options);
     refuseOthers(others, "a report");
     const keys = { channel: oneTopic(topic), offset: whole(offset), user: anyone(person), reason, queue, epoch };
-    return !(await this.#change(call("report", keys))).document<{ duplicate: boolean }>().duplicate;
+    const answer = await this.#change(call("report", keys)).catch(async (error) => {
+      if (codeOf(error) !== "no_such_queue") throw error;
+      await this.#change(line(["QUEUE", word(queue, "the name of a queue")]));
+      return this.#change(call("report", keys));
+    });
+    return !answer.document<{ duplicate: boolean }>().duplicate;
   }
 
   /**
@@ -310,6 +325,20 @@ export class Chat {
     const answer = await this.#read(call("export", { user: anyone(user), after }));
     const page = answer.document<Paged & { lines: Record<string, unknown>[] }>();
     return { items: page.lines, nextAfter: page.next_after };
+  }
+
+  /**
+   * Imports whole chats from lines in the form of `export`, as objects or as their texts: at most 1 MB, 10,000 lines and
+   * about 200 chats. Throws `Refused`, and stores nothing, if a line has a mistake. `dryRun` only returns all mistakes.
+   */
+  async importChats(lines: readonly (object | string)[], options: { dryRun?: boolean } = {}): Promise<Imported> {
+    const { dryRun = false, ...others } = anObject(options);
+    refuseOthers(others, "an import");
+    if (!Array.isArray(lines)) throw new TypeError('lines is an array, such as text.split("\\n")');
+    const command = call("import", { lines, dry_run: flag(dryRun, "dryRun") });
+    if (Buffer.byteLength(command) > MAX_IMPORT_BYTES)
+      throw new RangeError("one call imports at most 1 MB; pass fewer chats, or use `wiber chats import`");
+    return (await (dryRun ? this.#read(command) : this.#change(command))).document();
   }
 
   /** Returns up to 1,000 names of those whom `person` blocks, sorted. */
@@ -439,58 +468,4 @@ export class Chat {
 
 interface Paged {
   next_after: string | null;
-}
-
-function call(name: string, keys: object): string {
-  return `CALL ${name} ${JSON.stringify(keys)}\n`;
-}
-
-function named(person: string): string {
-  checkPerson(person);
-  return required(person, "a person's name");
-}
-
-/** Checks an optional name for a key in JSON, which needs no escapes. */
-function anyone(person: string | undefined): string | undefined {
-  if (person !== undefined) checkPerson(person);
-  return person;
-}
-
-/** Destructuring would take `true` or `50` for an object without options. */
-function anObject<Options extends object>(options: Options): Options {
-  if (typeof options === "object" && options !== null) return options;
-  throw new TypeError(`the last argument is an object with options, not ${inspect(options)}`);
-}
-
-function flag(value: boolean, name: string): boolean {
-  if (typeof value === "boolean") return value;
-  throw new TypeError(`${name} is true or false, not ${inspect(value)}`);
-}
-
-function whole(number: number): number {
-  if (Number.isSafeInteger(number) && number >= 0) return number;
-  throw new RangeError(`an offset or a limit is a whole number from 0 up, not ${inspect(number)}`);
-}
-
-function optional(number: number | undefined): number | undefined {
-  return number === undefined ? undefined : whole(number);
-}
-
-/** Checks `after`, which can be longer than `word` allows. */
-function cursor(after: string): string {
-  if (/^\P{White_Space}+$/u.test(after)) return after;
-  throw new RangeError(`after takes the nextAfter of the previous page, not ${inspect(after)}`);
-}
-
-function paging(options: PageOptions, encode: (after: string) => string) {
-  const { after, limit, ...others } = anObject(options);
-  refuseOthers(others, "a page");
-  return { after: after === undefined || after === null ? undefined : encode(after), limit: optional(limit) };
-}
-
-function jsonOf(topic: string, data: unknown): string {
-  if (typeof data === "string") return JSON.stringify(data);
-  const [, body] = encodedFor(topic, "data", data);
-  if (typeof body === "string" && data !== undefined) return body;
-  throw new TypeError("a person sends a text or a JSON value, not bytes or undefined");
 }

@@ -57,6 +57,11 @@ impl State {
         }
     }
 
+    /// Returns whether a new chat must be refused. The rows for `emptied` outlive their topics, and only this bounds them.
+    pub(in crate::apply) fn has_too_many_untold_chats(&self) -> bool {
+        self.app_queues.has_emptied(self.cluster_limits().topics)
+    }
+
     pub(crate) fn note_emptied_chats(&mut self) {
         for (name, offsets) in std::mem::take(&mut self.topics.emptied) {
             if self.app_queues.has_any_events()

@@ -19,7 +19,12 @@ use wiber_protocol::{
 };
 
 use super::rooms::Changed;
-use crate::{ImportPhase, State, Topic, apply::admission::NeededCapacity, format_refusal};
+use crate::{
+    ImportPhase, State, Topic,
+    apply::admission::NeededCapacity,
+    format_refusal,
+    mutant::{self, Mutant},
+};
 
 /// The node must look again at how far the import has come.
 const OUTDATED: PublishOutcome = PublishOutcome::Chat(ChatOutcome::Outdated);
@@ -35,7 +40,8 @@ impl State {
     fn is_filled_up_to(&self, name: &str, end: Option<u64>) -> bool {
         self.rooms.is_filling(name)
             && !self.sweeps.is_deleting(name)
-            && end == Some(self.topics.high_watermark(name))
+            && (end == Some(self.topics.high_watermark(name))
+                || mutant::is_broken(Mutant::ChatImportNotFenced))
     }
 
     pub(in crate::apply) fn import_chat_record(&mut self, record: &Record) -> PublishOutcome {

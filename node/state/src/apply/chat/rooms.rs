@@ -168,8 +168,8 @@ impl State {
     pub(super) fn check_room(&self, name: &str, new_rows: u64) -> Result<(), PublishOutcome> {
         require(self.can_be_chat(name), ChatRefusal::CannotBeRoom)?;
         require(self.has_space_for_rows(new_rows), ChatRefusal::TooManyRows)?;
-        let fits =
-            self.topics.existing(name).is_some() || (self.topics.len() as u64) < self.cluster_limits().topics;
+        let fits = self.topics.existing(name).is_some()
+            || (self.topics.len() as u64) < self.cluster_limits().topics && !self.has_too_many_untold_chats();
         fits.then_some(()).ok_or(PublishOutcome::TooManyTopics)
     }
 

@@ -145,6 +145,12 @@ impl AppQueues {
         })
     }
 
+    /// Returns whether a queue waits for `most` jobs `emptied`, on average.
+    pub(crate) fn has_emptied(&self, most: u64) -> bool {
+        let Events { queues, emptied, .. } = &self.events;
+        (emptied.len().checked_div(queues.len())).is_some_and(|count| count as u64 >= most)
+    }
+
     pub(crate) fn has_any_events(&self) -> bool {
         !self.events.queues.is_empty()
     }

@@ -200,7 +200,7 @@ pub(super) async fn collect(
         let queue = Arc::from(queue);
         let round = queues.waiting(&queue, last_topic).chain(earlier);
         let waiting = round.filter_map(|(name, from)| {
-            let topic = state.topics.existing(name)?;
+            let topic = (state.topics.existing(name)).filter(|_| !state.restores.is_restoring(name))?;
             let next = Advance {
                 channel: name.clone(),
                 created: topic.created_index,

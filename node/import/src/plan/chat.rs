@@ -7,21 +7,21 @@ use std::{
 };
 
 use anyhow::{Context as _, anyhow, ensure};
-use wiber_client::{Grant, Json, RightSet, SettingsChange};
 use wiber_protocol::{
     chat::{
         conversation::{people_of, side_of},
         import::{Content, ImportedParticipant, ImportedRecord, MAX_OWN_RUNS, Step, StepKind},
+        labels::{Json, SettingsChange},
         message::{MAX_KEYS_OF_MESSAGE, MAX_KEYS_OF_PERSON, Reacted},
         requests::Action,
-        rooms::MAX_PARTICIPANTS,
+        rooms::{Grant, MAX_PARTICIPANTS, RightSet},
     },
     line::LineError,
     record::LARGEST_BODY_BYTES,
 };
 
 use super::{Rank, Steps};
-use crate::chats::{lines, spool::Spool};
+use crate::{lines, spool::Spool};
 
 /// A later time is probably in the wrong unit.
 const MAX_MS_AHEAD: i64 = 24 * 60 * 60 * 1_000;
@@ -56,7 +56,7 @@ struct Member {
     order: Option<i64>,
 }
 
-pub(in crate::chats) struct OpenChat {
+pub(super) struct OpenChat {
     pub channel: Arc<str>,
     data: Option<Json>,
     end: Option<u64>,
@@ -70,7 +70,7 @@ pub(in crate::chats) struct OpenChat {
     has_begun: bool,
 }
 
-pub(in crate::chats) struct CheckedMessage {
+pub(super) struct CheckedMessage {
     record: ImportedRecord,
     /// Their offsets are 0.
     amendments: Vec<ImportedRecord>,
@@ -287,11 +287,11 @@ impl OpenChat {
     async fn add_amendments(
         &mut self,
         next: u64,
-        waiting: &mut Spool,
+        waiting: &mut dyn Spool,
         steps: &mut impl Steps,
     ) -> anyhow::Result<()> {
         while self.last_step + 1 < next
-            && let Some(mut record) = waiting.pop::<ImportedRecord>()?
+            && let Some(mut record) = waiting.pop()?
         {
             self.last_step += 1;
             record.offset = self.last_step;
@@ -303,12 +303,12 @@ impl OpenChat {
     pub(super) async fn add_message(
         &mut self,
         message: CheckedMessage,
-        waiting: &mut Spool,
+        waiting: &mut dyn Spool,
         steps: &mut impl Steps,
     ) -> anyhow::Result<()> {
         self.add_amendments(message.record.offset, waiting, steps).await?;
         self.last_step = message.record.offset;
-        for amendment in &message.amendments {
+        for amendment in message.amendments {
             waiting
                 .push(amendment)
                 .context("cannot write to a temporary file")?;
@@ -331,7 +331,7 @@ impl OpenChat {
             })
     }
 
-    pub(super) async fn end(mut self, waiting: &mut Spool, steps: &mut impl Steps) -> anyhow::Result<()> {
+    pub(super) async fn end(mut self, waiting: &mut dyn Spool, steps: &mut impl Steps) -> anyhow::Result<()> {
         self.add_amendments(u64::MAX, waiting, steps).await?;
         if let Some(last) = self.end.filter(|end| *end > self.last_step) {
             self.step(StepKind::Gap { last }, steps).await?;

@@ -3,21 +3,25 @@
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde::{Deserialize, Deserializer, de::DeserializeOwned, de::Error as _};
 use serde_json::{Value, value::RawValue};
-use wiber_client::{Data, History, Json, RightSet};
-use wiber_protocol::chat::requests::parse_arguments;
+use wiber_protocol::chat::{
+    data::Data,
+    labels::Json,
+    requests::parse_arguments,
+    rooms::{History, RightSet},
+};
 
-use crate::when::parse_recorded_time;
+use crate::times::parse_recorded_time;
 
 /// These two enclose an export, so that an import notices a file that was cut off.
-pub(super) const START_LINE: &str = r#"{"type":"export"}"#;
-pub(super) const END_LINE: &str = r#"{"type":"end"}"#;
+pub const START_LINE: &str = r#"{"type":"export"}"#;
+pub const END_LINE: &str = r#"{"type":"end"}"#;
 
 const TYPES: &str = "`type` must be room, conversation, participant, message or block";
 
 /// The start of 1980. An earlier time is probably a number of another kind, such as a spreadsheet's days.
 const EARLIEST_MS: i64 = 315_532_800_000;
 
-pub(super) enum Line {
+pub(crate) enum Line {
     Start,
     End,
     Room(Chat),
@@ -29,7 +33,7 @@ pub(super) enum Line {
 
 /// Unix milliseconds.
 #[derive(Clone, Copy)]
-pub(super) struct Time(pub i64);
+pub(crate) struct Time(pub i64);
 
 impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
@@ -45,7 +49,7 @@ impl<'de> Deserialize<'de> for Time {
 }
 
 /// A name or an id, which a database can have as a number.
-pub(super) struct Name(pub String);
+pub(crate) struct Name(pub String);
 
 impl<'de> Deserialize<'de> for Name {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
@@ -61,7 +65,7 @@ impl<'de> Deserialize<'de> for Name {
 
 /// A boolean, which a database can have as 0 or 1.
 #[derive(Clone, Copy)]
-pub(super) struct Flag(pub bool);
+pub(crate) struct Flag(pub bool);
 
 impl<'de> Deserialize<'de> for Flag {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
@@ -77,7 +81,7 @@ impl<'de> Deserialize<'de> for Flag {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Chat {
+pub(crate) struct Chat {
     #[serde(rename = "type")]
     _kind: String,
     pub channel: Name,
@@ -88,7 +92,7 @@ pub(super) struct Chat {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Participant {
+pub(crate) struct Participant {
     #[serde(rename = "type")]
     _kind: String,
     pub channel: Name,
@@ -105,7 +109,7 @@ pub(super) struct Participant {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Message {
+pub(crate) struct Message {
     #[serde(rename = "type")]
     _kind: String,
     pub channel: Name,
@@ -122,7 +126,7 @@ pub(super) struct Message {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Reaction {
+pub(crate) struct Reaction {
     pub key: String,
     pub users: Vec<Name>,
     #[serde(rename = "count")]
@@ -131,7 +135,7 @@ pub(super) struct Reaction {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Block {
+pub(crate) struct Block {
     #[serde(rename = "type")]
     _kind: String,
     pub user: Name,
@@ -139,7 +143,7 @@ pub(super) struct Block {
 }
 
 impl Message {
-    pub(super) fn data(&self) -> anyhow::Result<Data> {
+    pub(crate) fn data(&self) -> anyhow::Result<Data> {
         Ok(Data::from_json(self.data.get(), self.encoding.as_deref())?)
     }
 }
@@ -160,7 +164,7 @@ fn keys<T: DeserializeOwned>(text: &str) -> anyhow::Result<T> {
 }
 
 impl Line {
-    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+    pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
         ensure!(text.starts_with('{'), "expected one JSON object on each line");
         let kind: Kind = serde_json::from_str(text).map_err(|error| {
             anyhow!(

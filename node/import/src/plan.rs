@@ -18,21 +18,23 @@ use wiber_protocol::chat::{
 };
 
 use self::chat::OpenChat;
-use super::{
+use crate::{
     lines::{self, Line},
     spool::Spool,
 };
 
 /// Takes the steps of a plan.
-pub(super) trait Steps {
-    async fn add(&mut self, step: Step) -> anyhow::Result<()>;
+pub trait Steps {
+    fn add(&mut self, step: Step) -> impl Future<Output = anyhow::Result<()>>;
 
     /// Lets the next step begin another log entry.
-    async fn end_entry(&mut self) -> anyhow::Result<()>;
+    fn end_entry(&mut self) -> impl Future<Output = anyhow::Result<()>>;
 }
 
 /// A line that has passed all checks.
-pub(super) enum Checked {
+pub struct CheckedLine(Checked);
+
+enum Checked {
     Nothing,
     Chat(Box<OpenChat>),
     Message(chat::CheckedMessage),
@@ -48,7 +50,7 @@ struct Rank {
     person: Option<Arc<str>>,
 }
 
-pub(super) struct Plan {
+pub struct Plan {
     chat: Option<Box<OpenChat>>,
     /// A chat whose first line has a mistake. Its other lines are checked only by themselves.
     broken_chat: Option<String>,
@@ -56,35 +58,35 @@ pub(super) struct Plan {
     begun: BTreeMap<Arc<str>, u64>,
     ranks: Vec<Rank>,
     /// The edits and reactions of `chat` that have no offset yet.
-    amendments: Spool,
+    amendments: Box<dyn Spool>,
     is_export_open: bool,
     now_ms: i64,
     pub messages: u64,
 }
 
 impl Plan {
-    pub(super) fn new(now_ms: i64) -> anyhow::Result<Self> {
-        Ok(Self {
+    pub fn new(now_ms: i64, amendments: Box<dyn Spool>) -> Self {
+        Self {
             chat: None,
             broken_chat: None,
             begun: BTreeMap::new(),
             ranks: Vec::new(),
-            amendments: Spool::new().context("cannot create a temporary file")?,
+            amendments,
             is_export_open: false,
             now_ms,
             messages: 0,
-        })
+        }
     }
 
-    pub(super) fn chats(&self) -> u64 {
+    pub fn chats(&self) -> u64 {
         self.begun.len() as u64
     }
 
     /// Fails with the mistake of the line `number`. Otherwise [`Self::add`] must follow.
-    pub(super) fn check(&mut self, number: u64, text: &str) -> anyhow::Result<Checked> {
+    pub fn check(&mut self, number: u64, text: &str) -> anyhow::Result<CheckedLine> {
         let now_ms = self.now_ms;
         let is_export = self.is_export_open;
-        Ok(match Line::parse(text)? {
+        let checked = match Line::parse(text)? {
             Line::Start => {
                 let was_open = std::mem::replace(&mut self.is_export_open, true);
                 ensure!(
@@ -124,7 +126,8 @@ impl Plan {
                 kind.check().map_err(chat::mistake)?;
                 Checked::Block(Step { channel, kind })
             }
-        })
+        };
+        Ok(CheckedLine(checked))
     }
 
     fn check_chat(&mut self, number: u64, line: lines::Chat, is_room: bool) -> anyhow::Result<Checked> {
@@ -160,8 +163,8 @@ impl Plan {
         chat.map(Some).with_context(misplaced)
     }
 
-    pub(super) async fn add(&mut self, line: Checked, steps: &mut impl Steps) -> anyhow::Result<()> {
-        match line {
+    pub async fn add(&mut self, line: CheckedLine, steps: &mut impl Steps) -> anyhow::Result<()> {
+        match line.0 {
             Checked::Nothing => Ok(()),
             Checked::Block(step) => steps.add(step).await,
             Checked::Chat(chat) => {
@@ -175,7 +178,7 @@ impl Plan {
                     .chat
                     .as_mut()
                     .expect("the check has found the message's chat");
-                chat.add_message(message, &mut self.amendments, steps).await
+                chat.add_message(message, &mut *self.amendments, steps).await
             }
         }
     }
@@ -183,13 +186,13 @@ impl Plan {
     async fn close_chat(&mut self, steps: &mut impl Steps) -> anyhow::Result<()> {
         if let Some(chat) = self.chat.take() {
             self.ranks.extend(chat.ranks());
-            chat.end(&mut self.amendments, steps).await?;
+            chat.end(&mut *self.amendments, steps).await?;
         }
         Ok(())
     }
 
     /// Fails if the file is an export without its last line.
-    pub(super) fn check_end(&self) -> anyhow::Result<()> {
+    pub fn check_end(&self) -> anyhow::Result<()> {
         ensure!(
             !self.is_export_open,
             "the export is not whole, because its last line is missing; export again"
@@ -198,7 +201,7 @@ impl Plan {
     }
 
     /// Ends the last chat, and gives each its place in the lists.
-    pub(super) async fn finish(&mut self, steps: &mut impl Steps) -> anyhow::Result<()> {
+    pub async fn finish(&mut self, steps: &mut impl Steps) -> anyhow::Result<()> {
         self.close_chat(steps).await?;
         steps.end_entry().await?;
         self.ranks.sort_unstable();
