@@ -29,6 +29,8 @@ const SMALL_ROOM: u64 = 100;
 pub struct RoomNews {
     pub news: News,
     pub is_quiet: bool,
+    /// Whether the news of a message also stand for those that the room has lost records.
+    pub has_shrunk: bool,
     /// The room's row in the user's list.
     pub row: Option<Conversation>,
 }
@@ -44,6 +46,7 @@ impl RoomNews {
         Self {
             news,
             is_quiet: false,
+            has_shrunk: false,
             row,
         }
     }
@@ -250,7 +253,10 @@ impl RoomRows {
         }
         let mut shrunk = page.shrunk();
         self.count(page, &shrunk);
+        let all_shrunk = shrunk.clone();
         let mut tell = |person: &str, mut news: RoomNews| {
+            news.has_shrunk =
+                news.news.kind == NewsKind::Message && all_shrunk.contains_key(&*news.news.channel);
             if let Some(row) = &mut news.row {
                 self.label(page, person, row);
             }
@@ -310,6 +316,7 @@ impl RoomRows {
                 user: user.map(str::to_owned),
             },
             is_quiet: matches!(event.change, RoomChange::Message { is_quiet: true, .. }),
+            has_shrunk: false,
             row: summary.zip(row).and_then(|(summary, row)| row.in_list(summary)),
         };
         let rows = self.rooms.get(&event.topic);

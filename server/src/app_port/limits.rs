@@ -56,6 +56,16 @@ pub(super) struct Limits {
 }
 
 impl Limits {
+    /// Returns the limits that a client can keep to, by their names in `--app-limit`.
+    pub(super) fn for_client(&self) -> serde_json::Value {
+        serde_json::json!({
+            "size": self.size_bytes,
+            "subscriptions": self.subscriptions,
+            "messages": self.messages_per_s,
+            "reads": self.reads_per_s,
+        })
+    }
+
     /// Returns the defaults with these changes, each of the form `NAME=NUMBER`.
     pub(super) fn from_overrides(changes: &[String]) -> Result<Self, String> {
         let mut limits = Self {

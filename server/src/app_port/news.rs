@@ -103,12 +103,25 @@ impl<'a> Row<'a> {
 pub(super) struct PersonalNews {
     news: News,
     is_quiet: bool,
+    has_shrunk: bool,
     pub row: Option<Conversation>,
 }
 
 impl From<RoomNews> for PersonalNews {
-    fn from(RoomNews { news, is_quiet, row }: RoomNews) -> Self {
-        Self { news, is_quiet, row }
+    fn from(
+        RoomNews {
+            news,
+            is_quiet,
+            has_shrunk,
+            row,
+        }: RoomNews,
+    ) -> Self {
+        Self {
+            news,
+            is_quiet,
+            has_shrunk,
+            row,
+        }
     }
 }
 
@@ -118,6 +131,8 @@ struct NewsData<'a> {
     news: &'a News,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     quiet: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    shrunk: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     conversation: Option<Row<'a>>,
 }
@@ -130,9 +145,14 @@ pub(super) fn tell_of_conversations(page: &Changes, mut tell: impl FnMut(&str, &
             .ok()
             .map(|at| &page.rows[at])
     };
+    let shrunk: BTreeSet<_> = (page.news.iter().map(|(news, _)| news))
+        .filter(|news| news.kind == NewsKind::Changed)
+        .map(|news| &news.channel)
+        .collect();
     let personal = |user: &str, news: &News, is_quiet| PersonalNews {
         news: news.clone(),
         is_quiet,
+        has_shrunk: news.kind == NewsKind::Message && shrunk.contains(&news.channel),
         row: summary(&news.channel).and_then(|summary| summary.for_person(user)),
     };
     // A message, a purge and a deletion bring the new row, too.
@@ -204,6 +224,7 @@ impl PersonalNews {
         let data = NewsData {
             news: &self.news,
             quiet: self.is_quiet,
+            shrunk: self.has_shrunk,
             conversation,
         };
         let publication = Publication {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt as _, stream};
+use serde_json::json;
 
 use super::{Sdk, Session, subscribing::Subscription};
 use crate::{
@@ -46,11 +47,13 @@ impl Session {
         let mut state = self.state.lock();
         state.sdk = Sdk::named(&asked.name);
         let (user, ..) = self.login.get_or_init(|| (user, seat, attendance));
+        let about = json!({"user": user.name(), "limits": user.account.limits.for_client()});
         let connected = Connected {
             client: user.who().client.clone(),
             version: wiber_protocol::VERSION.to_owned(),
             expires: ttl > 0,
             ttl,
+            data: about.to_string().into_bytes(),
             subs,
             ping: self.port.ping_s,
             pong: true,

@@ -111,6 +111,10 @@ pub(crate) struct Connected {
     pub expires: bool,
     #[prost(uint32, tag = 4)]
     pub ttl: u32,
+    /// The user's name and limits.
+    #[prost(bytes = "vec", tag = 5)]
+    #[serde(serialize_with = "raw_json")]
+    pub data: Vec<u8>,
     #[prost(btree_map = "string, message", tag = 6)]
     pub subs: BTreeMap<String, Subscribed>,
     /// The seconds between two pings.
