@@ -35,8 +35,8 @@ def write_python(out: Path) -> None:
 def write_typescript(out: Path) -> None:
     """Writes a page for each module that the package exports."""
     exports = json.loads((TYPESCRIPT / "package.json").read_text())["exports"]
-    modules = dict.fromkeys(re.findall(r"dist/([\w/]+)\.js", json.dumps(exports)))
-    sources = [TYPESCRIPT / f"src/{module}.ts" for module in modules]
+    modules = dict.fromkeys(re.findall(r"dist/([\w/]+\.m?)js\b", json.dumps(exports)))
+    sources = [TYPESCRIPT / f"src/{module}ts" for module in modules]
     subprocess.run([HERE / "node_modules/.bin/typedoc", "--out", out, *sources], cwd=HERE, check=True)
     (out / "README.md").unlink()
     for page in list(out.glob("*.md")):
@@ -45,7 +45,8 @@ def write_typescript(out: Path) -> None:
         # Remove the "Inherited from" and "Overrides" sections: they repeat the class's heading, and link to anchors
         # that TypeDoc does not write.
         text = re.sub(r"^#+ (Inherited from|Overrides)\s+(```[^`]*```|.*)", "", page.read_text(), flags=re.MULTILINE)
-        page.write_text(f"{head} Begin with [the guide](../../typescript.md).\n\n{text}")
+        guide = "browser" if page.stem in ("browser", "react") else "typescript"
+        page.write_text(f"{head} Begin with [the guide](../../{guide}.md).\n\n{text}")
 
 
 def wrapped(text: str) -> str:

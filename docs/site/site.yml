@@ -74,6 +74,7 @@ nav:
       - topics.md
       - conversations.md
       - chat.md
+      - browser.md
       - rooms.md
       - messages.md
       - moderation.md

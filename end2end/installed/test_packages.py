@@ -157,6 +157,19 @@ def test_the_npm_packages_run_a_job(programs: Path, project: Path) -> None:
 
 
 @with_npm
+def test_the_library_for_pages_needs_only_its_peers(project: Path, tmp_path: Path) -> None:
+    assert not {"centrifuge", "react"} & {path.name for path in (project / "node_modules").iterdir()}
+    sdk = Path(__file__).parents[2] / "node/sdk"
+    shutil.copytree(project / "node_modules/wiber", tmp_path / "node_modules/wiber")
+    for peer in "centrifuge", "react":
+        (tmp_path / "node_modules" / peer).symlink_to(sdk / "node_modules" / peer)
+    script = (
+        'console.log(typeof (await import("wiber/browser")).connect, typeof (await import("wiber/react")).useThread)'
+    )
+    assert run("node", "--input-type=module", "--eval", script) == "function function\n"
+
+
+@with_npm
 def test_the_commands_of_npm_need_no_node(project: Path) -> None:
     for name in PROGRAMS:
         for folder in ".bin", "wiber-server/bin":

@@ -10,6 +10,12 @@ const MAX_TOPIC_BYTES = 249;
 const encoded = (text: string) =>
   Array.from(new TextEncoder().encode(text), (byte) => `%${byte.toString(16).toUpperCase().padStart(2, "0")}`).join("");
 
+/** Unlike `decodeURIComponent`, this function never throws. */
+const decoded = (text: string) =>
+  text.replace(/(%[0-9A-F]{2})+/gi, (run) =>
+    new TextDecoder().decode(Uint8Array.from(run.split("%").slice(1), (hex) => Number.parseInt(hex, 16))),
+  );
+
 const byteLength = (text: string) => new TextEncoder().encode(text).length;
 
 /** Throws unless `name` can be the name of a person. */
@@ -28,4 +34,17 @@ export function conversation(one: string, other: string): string {
   if (byteLength(topic) > MAX_TOPIC_BYTES)
     throw new RangeError("the two names have at most 245 bytes together; each escaped byte counts as three");
   return topic;
+}
+
+/** Returns the two people of a conversation, or `undefined` for any other topic. */
+export function peopleOf(topic: string): [string, string] | undefined {
+  const [, one, other] = /^dm:([^:]+):([^:]+)$/.exec(topic) ?? [];
+  return one && other ? [decoded(one), decoded(other)] : undefined;
+}
+
+/** Returns the person with whom `me` shares a conversation, or `undefined` for any other topic. */
+export function otherOf(topic: string, me: string): string | undefined {
+  const [one, other] = peopleOf(topic) ?? [];
+  if (one === me) return other;
+  return other === me ? one : undefined;
 }

@@ -1,0 +1,297 @@
+/** Tests `wiber/browser` and `wiber/react` in Node. `end2end/tests/chat.spec.ts` uses them in a browser. */
+
+import assert from "node:assert/strict";
+import { after, afterEach, before, describe, test } from "node:test";
+import { createElement } from "react";
+import { renderToString } from "react-dom/server";
+import { type Chat, connect, conversation, otherOf, type Thread } from "wiber/browser";
+import { useConnection, useList, useThread } from "wiber/react";
+import { becomes, type Device, FakeStorage, Site } from "./devices.mjs";
+import { isOlder, until } from "./support.mjs";
+
+const texts = (thread: Thread) => thread.getSnapshot().messages.map(({ data }) => data);
+const range = (first: number, last: number) => Array.from({ length: last - first + 1 }, (_, at) => first + at);
+const stateOf = (device: Device) => device.chat.connection.getSnapshot().state;
+
+const Page = ({ chat }: { chat: Chat }) =>
+  `${useConnection(chat).state} ${useList(chat).loaded} ${useThread(chat, "team").messages.length}`;
+
+test("rendering on a server asks for no token, and opens no socket", () => {
+  const chat = connect({
+    url: "ws://127.0.0.1:1/connection/websocket",
+    getToken: () => assert.fail("a token was fetched"),
+  });
+  assert.equal(renderToString(createElement(Page, { chat })), "connecting false 0");
+});
+
+test("a conversation's name tells the other person", () => {
+  assert.equal(otherOf(conversation("é :*%", "ada"), "ada"), "é :*%");
+  assert.deepEqual(
+    ["team", "dm:bob:max", "dm:%FF:ada"].map((name) => otherOf(name, "ada")),
+    [undefined, undefined, "\uFFFD"],
+  );
+});
+
+describe("the library for pages", { skip: isOlder }, () => {
+  const site = new Site("messages=1000");
+  before(() => site.start());
+  afterEach(() => site.closeDevices());
+  after(() => site.end());
+
+  let rooms = 0;
+  /** Returns a new room whose n-th message has the data n, and the names of two new people who have read it. */
+  async function newRoom(messages = 0) {
+    const channel = `room.${++rooms}`;
+    const [ada, bob] = [`ada${rooms}`, `bob${rooms}`];
+    const lines = [
+      { type: "room", channel },
+      ...[ada, bob].map((user) => ({ type: "participant", channel, user })),
+      ...range(1, messages).map((data) => ({ type: "message", channel, user: bob, time: 1e12, data })),
+    ];
+    await site.backend.importChats(lines);
+    return { channel, ada, bob };
+  }
+
+  test("changes show at once, and a refused one is taken back with its reason", async () => {
+    const { channel, ada, bob } = await newRoom(1);
+    const device = site.device(ada);
+    const thread = await device.open(channel);
+    const sending = thread.send("hi");
+    assert.deepEqual(
+      thread.getSnapshot().unsent.map(({ data }) => data),
+      ["hi"],
+    );
+    await sending;
+    await becomes(() => [texts(thread), thread.getSnapshot().unsent], [[1, "hi"], []]);
+
+    const editing = thread.edit(1, "not mine");
+    void thread.react(2, "👍");
+    void device.chat.set(channel, { muted: true });
+    assert.deepEqual(texts(thread), ["not mine", "hi"]);
+    assert.deepEqual(thread.getSnapshot().messages[1]?.reactions, [{ key: "👍", count: 1, mine: true }]);
+    assert.equal(thread.getSnapshot().row?.muted, true);
+    await assert.rejects(editing, { name: "ChatError", code: "denied" });
+    assert.deepEqual([texts(thread), thread.getSnapshot().error?.code], [[1, "hi"], "denied"]);
+
+    await thread.report(1, "spam");
+    assert.equal(thread.getSnapshot().error, undefined);
+    await device.chat.block(bob);
+    assert.deepEqual(await device.chat.blocks(), [bob]);
+    assert.deepEqual(
+      (await device.chat.participants(channel)).map(({ user }) => user),
+      [ada, bob],
+    );
+    void thread.remove(2);
+    assert.deepEqual(texts(thread), [1]);
+  });
+
+  test("a message that is too large holds up neither the socket nor later messages, also after a reload", async () => {
+    const { channel, ada } = await newRoom();
+    const storage = new FakeStorage();
+    const offline = site.device(ada, { storage, user: ada }, false);
+    for (const data of ["x".repeat(300_000), "x".repeat(1_000_000), "small"])
+      void offline.chat.open(channel).send(data);
+    offline.chat.close();
+    const device = site.device(ada, { storage });
+    const thread = await device.open(channel);
+    await becomes(() => texts(thread), ["small"]);
+    await assert.rejects(thread.edit(1, "é".repeat(40_000)), { code: "limit", message: /65536 bytes/ });
+    const { unsent } = thread.getSnapshot();
+    assert.deepEqual(
+      unsent.map(({ error }) => error?.code),
+      ["limit", "limit"],
+    );
+    assert(device.sent.every((frame) => frame.length < 10_000));
+    for (const { id } of unsent) thread.discard(id);
+    assert.equal(storage.length, 0);
+  });
+
+  test("only markRead sends a receipt", async () => {
+    const { channel, ada, bob } = await newRoom(1);
+    const [device, other] = [site.device(ada), await site.device(bob).open(channel)];
+    const thread = await device.open(channel);
+    for (const text of ["a", "b", "c"]) await other.send(text);
+    await becomes(() => thread.getSnapshot().messages.length, 4);
+    await thread.react(1, "👍");
+    await thread.send("signal", { quiet: true });
+    await thread.send("unrelated");
+    const row = await site.backend.conversation(channel, ada);
+    assert.deepEqual([row?.read, row?.unread], [1, 3]);
+    await becomes(() => [device.chat.list.getSnapshot().unread, thread.getSnapshot().messages.length], [3, 5]);
+    thread.markRead();
+    assert.equal(device.chat.list.getSnapshot().unread, 0);
+    await becomes(() => other.getSnapshot().participants[0], { user: ada, read: 7 });
+  });
+
+  test("others see who is there and who types, and get quiet messages on request", async () => {
+    const { channel, ada, bob } = await newRoom();
+    const watching = await site.device(ada).open(channel, { quiet: true });
+    const writing = await site.device(bob).open(channel);
+    await becomes(() => [watching.getSnapshot().present, writing.getSnapshot().present], [[bob], [ada]]);
+    await until(() => writing.type() ?? watching.getSnapshot().typing[0] === bob);
+    await writing.send("draft", { quiet: true });
+    await writing.send("done");
+    await becomes(() => texts(watching), ["done"]);
+    assert.deepEqual(watching.getSnapshot().typing, []);
+    const later = await site.device(ada).open(channel, { quiet: true });
+    for (const thread of [watching, later])
+      await becomes(() => thread.getSnapshot().quiet.map(({ data }) => data), ["draft"]);
+    writing.close();
+    await becomes(() => watching.getSnapshot().present, []);
+  });
+
+  test("a failed request for a token is repeated, and another user's token is never used", async () => {
+    const { channel, ada, bob } = await newRoom();
+    const answers = [() => Promise.reject(new Error("no backend")), () => "<h1>502 Bad Gateway</h1>"];
+    let signedIn = ada;
+    const storage = new FakeStorage();
+    const device = site.device(ada, { storage, getToken: () => answers.shift()?.() ?? site.token(signedIn) });
+    const thread = device.chat.open(channel);
+    await thread.send("written before the first token");
+
+    device.cut();
+    await until(() => stateOf(device) === "connecting");
+    void thread.send("by ada");
+    signedIn = bob;
+    await site.backend.removeUser(ada);
+    device.mend();
+    await becomes(() => stateOf(device), "disconnected");
+    device.chat.reconnect();
+    await becomes(() => device.chat.connection.getSnapshot().error?.message, "another user has signed in");
+    const bobs = await site.device(bob, { storage }).open(channel);
+    await bobs.send("by bob");
+    assert.deepEqual([storage.length, bobs.getSnapshot().unsent.filter(({ data }) => data === "by ada")], [1, []]);
+
+    signedIn = ada;
+    device.chat.reconnect();
+    await becomes(() => bobs.getSnapshot().messages.map(({ user }) => user), [ada, bob, ada]);
+  });
+
+  test("what tabs have left is stored once and in order, although its answers were lost", async () => {
+    const { channel, ada } = await newRoom();
+    const storage = new FakeStorage();
+    const tabs = [site.device(ada, { storage }), site.device(ada, { storage })];
+    const threads = await Promise.all(tabs.map((tab) => tab.open(channel)));
+    for (const tab of tabs) tab.isDeaf = true;
+    for (const number of range(1, 6)) void threads[number % 2]?.send(number);
+    await until(async () => (await site.backend.messages(channel)).messages.length === 1);
+    site.closeDevices();
+    const later = await Promise.all(range(1, 3).map(() => site.device(ada, { storage }).open(channel)));
+    for (const thread of later) await becomes(() => [texts(thread), thread.getSnapshot().unsent], [range(1, 6), []]);
+    assert.equal(storage.length, 0);
+  });
+
+  test("a storage that is full or damaged stops no message", async (t) => {
+    const warn = t.mock.method(console, "warn", () => undefined);
+    const { channel, ada } = await newRoom();
+    const storage = new FakeStorage();
+    storage.setItem(`wiber:unsent:"${ada}":1`, "{");
+    storage.setItem = () => assert.fail("the storage is full");
+    const thread = await site.device(ada, { storage }).open(channel);
+    await thread.send("hi");
+    await becomes(() => texts(thread), ["hi"]);
+    assert(warn.mock.callCount() > 0);
+  });
+
+  test("a message that was written before its chat was emptied is sent, unless a copy may have been deleted", async () => {
+    const { ada, bob } = await newRoom();
+    const channel = conversation(ada, bob);
+    const [careful, unlucky] = [site.device(ada), site.device(ada)];
+    const [unsent, stored] = [await careful.open(channel), await unlucky.open(channel)];
+    careful.cut();
+    await until(() => stateOf(careful) === "connecting");
+    unlucky.isDeaf = true;
+    const sendings = [unsent.send("never left"), stored.send("stored once")] as const;
+    await until(async () => (await site.backend.messages(channel)).messages.length === 1);
+    await site.wiber("topics", "delete", channel, "--yes");
+    for (const device of [careful, unlucky]) device.mend();
+    await sendings[0];
+    await assert.rejects(sendings[1], { code: "uncertain" });
+    await becomes(() => texts(stored), ["never left"]);
+    await stored.retry(stored.getSnapshot().unsent[0]?.id ?? "");
+    await becomes(() => texts(unsent), ["never left", "stored once"]);
+  });
+
+  test("a thread opens around a message, pages both ways, and keeps at most 1,000 messages", async () => {
+    const { channel, ada, bob } = await newRoom(1_200);
+    const device = site.device(ada);
+    const thread = await device.open(channel, { around: 100 });
+    assert(texts(thread).includes(100) && texts(thread).length === 50);
+    while (thread.getSnapshot().hasOlder) await thread.older();
+    assert.deepEqual(texts(thread).slice(0, 120), range(1, 120));
+    while (thread.getSnapshot().hasNewer) await thread.newer();
+    assert.deepEqual([texts(thread), thread.getSnapshot().hasOlder], [range(201, 1_200), true]);
+    for (const number of range(1_201, 1_210)) await site.backend.send(channel, bob, number);
+    await becomes(() => texts(thread), range(211, 1_210));
+
+    await thread.older();
+    await site.backend.send(channel, bob, 1_211);
+    const newest = await device.open(channel);
+    await becomes(() => texts(newest).at(-1), 1_211);
+    assert.deepEqual([texts(thread), thread.getSnapshot().hasNewer], [range(161, 1_160), true]);
+    device.cut();
+    await site.backend.edit(channel, 161, "edited");
+    device.mend();
+    await becomes(() => texts(thread), ["edited", ...range(162, 1_160)]);
+    await thread.send("back at the end");
+    await becomes(() => [texts(thread).at(-1), thread.getSnapshot().hasNewer], ["back at the end", false]);
+  });
+
+  test("a message that pushes an older one out of its chat does so on the device, too", async () => {
+    const { channel: room, ada, bob } = await newRoom();
+    for (const channel of [room, conversation(ada, bob)]) {
+      await site.backend.send(channel, bob, 1);
+      await site.wiber("topics", "set", channel, "--max-records=2");
+      const thread = await site.device(ada).open(channel);
+      for (const number of range(2, 4)) await site.backend.send(channel, bob, number);
+      await becomes(() => texts(thread), [3, 4]);
+    }
+  });
+
+  test("large messages bound a thread by their size", async () => {
+    const { channel, ada, bob } = await newRoom();
+    const thread = await site.device(ada).open(channel);
+    for (const _ of range(1, 20)) await site.backend.send(channel, bob, "x".repeat(1_000_000));
+    await becomes(() => thread.getSnapshot().messages.map(({ offset }) => offset), range(13, 20));
+  });
+
+  test("a participant with few rights still gets what they may see, and a bad name only closes its thread", async () => {
+    const { channel, ada, bob } = await newRoom(1);
+    await site.backend.addParticipant(channel, ada, { allow: ["sub"] });
+    const device = site.device(ada);
+    const thread = await device.open(channel);
+    await site.backend.send(channel, bob, "live");
+    await becomes(() => [texts(thread), thread.getSnapshot().canSend], [["live"], false]);
+    for (const name of ["", `#${ada}`, "\ud800", "x".repeat(1_000_000), "a b", "dm:bob:max", "room.>"])
+      assert((await device.open(name)).getSnapshot().denied, name.slice(0, 20));
+    await site.backend.addParticipant(channel, ada, { history: "all" });
+    await becomes(
+      () => [texts(thread), thread.getSnapshot().canSend, stateOf(device)],
+      [[1, "live"], true, "connected"],
+    );
+  });
+
+  test("a long list loads in parts, and its badge counts all of it", async () => {
+    for (const part of range(0, 5)) {
+      const lines = range(part * 180, part * 180 + 179).flatMap((number) => {
+        const channel = conversation("many", `n${number}`);
+        const unread = number === 0 ? [{ type: "participant", channel, user: "many", read: 0 }] : [];
+        return [
+          { type: "conversation", channel },
+          ...unread,
+          { type: "message", channel, time: 1e12 + number, data: "hi" },
+        ];
+      });
+      await site.backend.importChats(lines);
+    }
+    const { list } = site.device("many").chat;
+    const summary = () => [list.getSnapshot().rows.length, list.getSnapshot().hasMore, list.getSnapshot().unread];
+    await until(() => list.getSnapshot().loaded);
+    assert.deepEqual(summary(), [1_000, true, 1]);
+    await site.backend.send(conversation("many", "n0"), "n0", "again");
+    await becomes(summary, [1_001, true, 2]);
+    await list.more();
+    assert.deepEqual(summary(), [1_080, false, 2]);
+    assert.equal(list.getSnapshot().rows[0]?.with, "n0");
+  });
+});

@@ -1,0 +1,201 @@
+/** A cluster with a port for users, and devices that use `wiber/browser` on a network that a test can break. */
+
+import assert from "node:assert/strict";
+import { type ChildProcess, execFile, spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { Chat as Backend, Client, userToken } from "wiber";
+import {
+  type Chat,
+  type ConnectOptions,
+  connect,
+  type MessageStorage,
+  type Thread,
+  type ThreadOptions,
+} from "wiber/browser";
+import { WebSocket } from "ws";
+import { until } from "./support.mjs";
+
+const CALLS = [
+  "edit",
+  "react",
+  "delete",
+  "report",
+  "set",
+  "block",
+  "unblock",
+  "blocks",
+  "leave",
+  "participants",
+] as const;
+
+async function freePort(): Promise<number> {
+  for (;;) {
+    const port = 31_000 + Math.floor(Math.random() * 1_000);
+    const server = createServer().listen(port, "127.0.0.1");
+    const [outcome] = await Promise.allSettled([once(server, "listening")]);
+    await new Promise((resolve) => server.close(resolve));
+    if (outcome.status === "fulfilled") return port;
+  }
+}
+
+export class Site {
+  readonly folder = mkdtempSync(join(tmpdir(), "wiber-browser-"));
+  client!: Client;
+  backend!: Backend;
+  port = 0;
+  output = "";
+  #dashboard = "";
+  #up: ChildProcess | undefined;
+  readonly #limits: string;
+  readonly #devices = new Set<Device>();
+
+  constructor(limits: string) {
+    this.#limits = limits;
+  }
+
+  async start(): Promise<void> {
+    this.port ||= await freePort();
+    const words = ["up", "--no-open", "--bind=127.0.0.1", `--app-port=${this.port}`, "--app-reports=reports"];
+    const up = spawn("wiber", words, {
+      cwd: this.folder,
+      env: { ...process.env, GATEWAY_PORT: "0", WIBER_APP_LIMIT: this.#limits },
+    });
+    this.#up = up;
+    this.output = "";
+    for (const stream of [up.stdout, up.stderr]) {
+      stream.on("data", (text) => {
+        this.output += text;
+      });
+    }
+    await until(() => /^Nodes: .*\n/m.test(this.output) || up.exitCode !== null);
+    const addresses = /^Nodes: .*/m.exec(this.output)?.[0].match(/(?<= at )[^,]+/g) ?? assert.fail(this.output);
+    this.#dashboard = /http:\/\/127\.0\.0\.1:\d+/.exec(this.output)?.[0] ?? assert.fail(this.output);
+    this.client = new Client(addresses.join());
+    this.backend = new Backend({ client: this.client });
+    await until(async () => (await fetch(`http://127.0.0.1:${this.port}/healthz`)).ok);
+  }
+
+  async stop(): Promise<void> {
+    this.client?.close();
+    if (this.#up?.kill("SIGTERM")) await once(this.#up, "exit");
+  }
+
+  async end(): Promise<void> {
+    this.closeDevices();
+    await this.stop();
+    rmSync(this.folder, { recursive: true });
+  }
+
+  closeDevices(): void {
+    for (const device of this.#devices) device.chat.close();
+    this.#devices.clear();
+  }
+
+  async wiber(...words: string[]): Promise<string> {
+    return (await promisify(execFile)("wiber", words, { cwd: this.folder })).stdout;
+  }
+
+  async restart(node: string): Promise<void> {
+    for (const action of ["kill", "start"]) {
+      const answer = await fetch(`${this.#dashboard}/api/nodes/${node}/${action}`, { method: "POST" });
+      assert(answer.ok, await answer.text());
+    }
+  }
+
+  token(user: string): string {
+    return userToken(user, readFileSync(join(this.folder, ".data/app.secret")), { calls: CALLS });
+  }
+
+  device(user: string, options: Partial<ConnectOptions> = {}, isOnline = true): Device {
+    const device = new Device(`ws://127.0.0.1:${this.port}/connection/websocket`, isOnline, {
+      getToken: () => this.token(user),
+      ...options,
+    });
+    this.#devices.add(device);
+    return device;
+  }
+}
+
+export class FakeStorage implements MessageStorage {
+  readonly items = new Map<string, string>();
+  key = (index: number) => [...this.items.keys()][index] ?? null;
+  getItem = (key: string) => this.items.get(key) ?? null;
+  setItem = (key: string, value: string) => void this.items.set(key, value);
+  removeItem = (key: string) => void this.items.delete(key);
+
+  get length(): number {
+    return this.items.size;
+  }
+}
+
+export class Device {
+  readonly chat: Chat;
+  /** All frames that the device has sent. */
+  readonly sent: string[] = [];
+  /** While this is true, commands reach the gateway, and nothing comes back. */
+  isDeaf = false;
+  #isOnline: boolean;
+  readonly #sockets = new Set<WebSocket>();
+
+  constructor(url: string, isOnline: boolean, options: Partial<ConnectOptions>) {
+    this.#isOnline = isOnline;
+    const device = this;
+    class Breakable extends WebSocket {
+      constructor(address: string) {
+        super(address);
+        device.#sockets.add(this);
+        this.on("close", () => device.#sockets.delete(this));
+        if (!device.#isOnline) queueMicrotask(() => this.terminate());
+      }
+
+      override send(frame: string): void {
+        device.sent.push(frame);
+        super.send(frame);
+      }
+
+      override emit(event: string | symbol, ...details: unknown[]): boolean {
+        return (event === "message" && device.isDeaf) || super.emit(event, ...details);
+      }
+    }
+    this.chat = connect({ url, websocket: Breakable, minReconnectDelay: 20, maxReconnectDelay: 200, ...options });
+  }
+
+  cut(): void {
+    this.#isOnline = false;
+    for (const socket of this.#sockets) socket.terminate();
+    this.#sockets.clear();
+  }
+
+  mend(): void {
+    if (this.isDeaf) this.cut();
+    this.isDeaf = false;
+    this.#isOnline = true;
+  }
+
+  async open(channel: string, options?: ThreadOptions): Promise<Thread> {
+    const thread = this.chat.open(channel, options);
+    await until(() => thread.getSnapshot().loaded);
+    return thread;
+  }
+}
+
+/** Waits until `look` returns `expected`. */
+export async function becomes(look: () => unknown, expected: unknown): Promise<void> {
+  await eventually(() => assert.deepEqual(look(), expected));
+}
+
+export async function eventually(check: () => unknown): Promise<void> {
+  for (const endMs = Date.now() + 45_000; ; await new Promise((resolve) => setTimeout(resolve, 30))) {
+    try {
+      await check();
+      return;
+    } catch (error) {
+      if (Date.now() > endMs) throw error;
+    }
+  }
+}

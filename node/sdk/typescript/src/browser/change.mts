@@ -1,0 +1,80 @@
+/** The changes that a user makes, and how they show before the cluster has them. Each has the same effect if applied twice. */
+
+import type { Problem } from "./errors.mjs";
+import { withEdit, withReaction } from "./timeline.mjs";
+import type { Message, Row, Unsent } from "./types.mjs";
+import type { Calls } from "./wire.mjs";
+
+type Method = "send" | "edit" | "react" | "delete" | "report" | "read" | "set" | "leave" | "block" | "unblock";
+
+export type Request = { [Name in Method]: { channel: string; method: Name; args: Calls[Name][0] } }[Method];
+
+export type Change = Request & {
+  id: string;
+  time: number;
+  /** How often any tab has begun to send it. */
+  tries?: number;
+  waiting?: Problem;
+  error?: Problem;
+  /** The cluster has confirmed it. It stays for a moment, until its record or its news has come, too. */
+  isDone?: boolean;
+  /** The offset of its record. */
+  storedAt?: number;
+};
+
+export type Send = Change & { method: "send" };
+
+export function unsentOf({ id, channel, time, args, waiting, error }: Send): Unsent {
+  return {
+    id,
+    channel,
+    time,
+    data: args.data,
+    ...(args.quiet && { quiet: true }),
+    ...(waiting && { waiting }),
+    ...(error && { error }),
+  };
+}
+
+export function changedMessages(messages: Message[], change: Change): Message[] {
+  const replace = (offset: number, changed: (message: Message) => Message) =>
+    messages.map((message) => (message.offset === offset ? changed(message) : message));
+  switch (change.method) {
+    case "delete":
+      return messages.filter((message) => message.offset !== change.args.offset);
+    case "edit":
+      return replace(change.args.offset, (message) => withEdit(message, { data: change.args.data, time: change.time }));
+    case "react":
+      return replace(change.args.offset, (message) => withReaction(message, { ...change.args, isMine: true }));
+    default:
+      return messages;
+  }
+}
+
+export function changedRow(row: Row | undefined, change: Change): Row | undefined {
+  if (!row) return row;
+  switch (change.method) {
+    case "leave":
+      return undefined;
+    case "read": {
+      const { offset } = change.args;
+      const hasReadAll = offset >= (row.last?.offset ?? row.offset);
+      return offset > row.read ? { ...row, read: offset, unread: hasReadAll ? 0 : row.unread } : row;
+    }
+    case "set":
+      return withSettings(row, change.args);
+    case "block":
+    case "unblock":
+      return withSettings(row, { blocked: change.method === "block" });
+    default:
+      return row;
+  }
+}
+
+/** A row has only the settings that are set. */
+function withSettings(row: Row, settings: Partial<Row>): Row {
+  const changed = { ...row, ...settings };
+  for (const key of ["muted", "hidden", "blocked"] as const) if (!changed[key]) delete changed[key];
+  if (changed.own === null) delete changed.own;
+  return changed;
+}

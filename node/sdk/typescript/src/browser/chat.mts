@@ -1,0 +1,116 @@
+/** Joins the parts of one user's chat. */
+
+import { conversation } from "../forms/conversation.js";
+import type { Request } from "./change.mjs";
+import { optional } from "./errors.mjs";
+import type { Feed } from "./feed.mjs";
+import { Hub } from "./hub.mjs";
+import { copyOf } from "./json.mjs";
+import { Outbox } from "./outbox.mjs";
+import { EMPTY_LIST, Rows } from "./rows.mjs";
+import { defaultStorage, Saved } from "./saved.mjs";
+import { CONNECTING, Socket } from "./socket.mjs";
+import { type Parts, prepareThread } from "./thread.mjs";
+import type { Chat, ConnectOptions } from "./types.mjs";
+import type { News } from "./wire.mjs";
+
+const PAGE_NAMES = 1_000;
+
+/** A page's global object. In Node, it has no events. */
+const page = globalThis as Partial<Pick<EventTarget, "addEventListener" | "removeEventListener">>;
+
+function followNews({ socket, rows, feeds }: Parts, user: string): void {
+  const subscription = socket.client
+    .newSubscription(`#${user}`, { maxResubscribeDelay: 5_000 })
+    .on("subscribed", () => {
+      void rows.load();
+      for (const feed of feeds.values()) feed.catchUp();
+    })
+    .on("unsubscribed", ({ code, reason }) => rows.fail({ code, message: reason }))
+    .on("publication", ({ data: news }: { data: News }) => {
+      rows.hear(news);
+      feeds.get(news.channel)?.hear(news);
+    });
+  subscription.subscribe();
+}
+
+async function allPages<Item>(load: (after?: string) => Promise<[Item[], string | null]>): Promise<Item[]> {
+  const all: Item[] = [];
+  let after: string | undefined;
+  do {
+    const [items, next] = await load(after);
+    all.push(...items);
+    after = next ?? undefined;
+  } while (after);
+  return all;
+}
+
+/**
+ * Connects one user, and keeps them connected. On a server without the option `websocket`, it does so only when the chat
+ * is first used, so that rendering a page opens no socket.
+ */
+export function connect({ storage, user, ...options }: ConnectOptions): Chat {
+  const hub = new Hub();
+  const socket = new Socket(hub, options);
+  const outbox = new Outbox(hub, socket);
+  const rows = new Rows(hub, socket, outbox);
+  const onStorage = (event: object) => outbox.storageChanged((event as { key: string | null }).key);
+
+  let hasStarted = false;
+  const use = () => {
+    if (hasStarted || hub.isClosed) return;
+    hasStarted = true;
+    socket.client.connect();
+    page.addEventListener?.("storage", onStorage);
+    if (user !== undefined) socket.setUser(user);
+  };
+  const parts: Parts = { hub, socket, outbox, rows, feeds: new Map<string, Feed>(), use };
+  socket.onUser = (name) => {
+    const chosen = storage === undefined ? defaultStorage() : storage;
+    if (chosen) outbox.attach(new Saved(chosen, name));
+    followNews(parts, name);
+  };
+
+  const add = (request: Request) => {
+    use();
+    return outbox.add(request);
+  };
+  const block = (method: "block" | "unblock") => (other: string) => {
+    const me = socket.status.user;
+    return add({ channel: me ? conversation(me, other) : "", method, args: { user: other } });
+  };
+  if ("window" in globalThis || options.websocket) use();
+  return {
+    connection: hub.store(CONNECTING, () => ({ ...socket.status }), use),
+    list: { ...hub.store(EMPTY_LIST, () => rows.snapshot(), use), more: () => optional(rows.more()) },
+    prepare: (channel, threadOptions) => prepareThread(parts, channel, threadOptions),
+    open(channel, threadOptions = {}) {
+      const { start, actions: _, ...thread } = prepareThread(parts, channel, threadOptions);
+      start();
+      return thread;
+    },
+    set: (channel, settings) => add({ channel, method: "set", args: { ...copyOf(settings), channel } }),
+    leave: (channel) => add({ channel, method: "leave", args: { channel } }),
+    block: block("block"),
+    unblock: block("unblock"),
+    blocks: () =>
+      allPages(async (after) => {
+        use();
+        const { blocks, next_after } = await socket.call("blocks", { limit: PAGE_NAMES, after });
+        return [blocks, next_after];
+      }),
+    participants: (channel) =>
+      allPages(async (after) => {
+        use();
+        const { participants, next_after } = await socket.call("participants", { channel, limit: PAGE_NAMES, after });
+        return [participants.map(({ user: name, read }) => ({ user: name, read })), next_after];
+      }),
+    reconnect: () => socket.reconnect(),
+    close() {
+      hub.close();
+      socket.close();
+      outbox.close();
+      page.removeEventListener?.("storage", onStorage);
+    },
+  };
+}

@@ -1,0 +1,127 @@
+/** Who is in one chat: who types, who has it open, and how far the participants of a room have read. */
+
+import { peopleOf } from "../forms/conversation.js";
+import { errorOf } from "./errors.mjs";
+import type { Hub } from "./hub.mjs";
+import type { Socket } from "./socket.mjs";
+import type { Participant, Row } from "./types.mjs";
+import type { News, Publication } from "./wire.mjs";
+
+const TYPING_EVERY_MS = 2_000;
+const TYPING_SHOWN_MS = 3_500;
+/** A larger room has no news of its participants. */
+const MAX_PARTICIPANTS = 100;
+
+/** These details are missing if the user may not see them, or if a room has too many people. */
+function tolerate(cause: unknown): undefined {
+  const error = errorOf(cause);
+  if (!["denied", "limit", "invalid", "closed"].includes(error.code)) console.warn("wiber:", error);
+}
+
+export class People {
+  /** For each user who types, the function that cancels the end of that. */
+  readonly #typists = new Map<string, () => void>();
+  #typedAt = 0;
+  /** The user of each connection. */
+  #present = new Map<string, string>();
+  /** The joins and leaves since the running load began. */
+  #moves: Map<string, string | undefined> | undefined;
+  #markers = new Map<string, number>();
+  /** The markers that news have brought since the running load began. */
+  #freshMarkers: Map<string, number> | undefined;
+  readonly #hub: Hub;
+  readonly #socket: Socket;
+  readonly #channel: string;
+  readonly loadParticipants: () => void;
+
+  constructor(hub: Hub, socket: Socket, channel: string) {
+    this.#hub = hub;
+    this.#socket = socket;
+    this.#channel = channel;
+    this.loadParticipants = hub.throttled(250, () => void this.#loadMarkers());
+  }
+
+  get typing(): string[] {
+    return [...this.#typists.keys()];
+  }
+
+  get present(): string[] {
+    return [...new Set(this.#present.values())].filter((user) => user !== this.#socket.status.user).sort();
+  }
+
+  participants(row: Row | undefined): Participant[] {
+    const markers = new Map(this.#markers);
+    const me = this.#socket.status.user ?? "";
+    if (typeof row?.with === "string") markers.set(row.with, row.read_by_other ?? 0).set(me, row.read);
+    return Array.from(markers, ([user, read]) => ({ user, read })).sort((one, other) =>
+      one.user < other.user ? -1 : 1,
+    );
+  }
+
+  /** A repeat would come too late, so a failure is dropped. */
+  type(): void {
+    if (this.#socket.status.state !== "connected" || Date.now() - this.#typedAt < TYPING_EVERY_MS) return;
+    this.#typedAt = Date.now();
+    this.#socket.client.rpc("typing", { channel: this.#channel }).catch(console.debug);
+  }
+
+  receive({ info, tags }: Publication): void {
+    const user = info?.user ?? "";
+    const isTyping = tags?.event === "typing";
+    if (tags?.quiet || (isTyping && user === this.#socket.status.user)) return;
+    if (user === this.#socket.status.user) this.#typedAt = 0;
+    this.#typists.get(user)?.();
+    const end = () => {
+      this.#typists.delete(user);
+      this.#hub.changed();
+    };
+    if (isTyping) this.#typists.set(user, this.#hub.after(TYPING_SHOWN_MS, end));
+    else end();
+  }
+
+  /** Without `user`, the connection has left. */
+  move(client: string, user?: string): void {
+    this.#moves?.set(client, user);
+    if (user === undefined) this.#present.delete(client);
+    else this.#present.set(client, user);
+    this.#hub.changed();
+  }
+
+  hear({ type, user, offset }: News): void {
+    if (type === "joined" || type === "left" || type === "deleted") this.loadParticipants();
+    if (type !== "read" || !user) return;
+    this.#freshMarkers?.set(user, offset);
+    const earlier = this.#markers.get(user);
+    if (earlier !== undefined) this.#markers.set(user, Math.max(earlier, offset));
+  }
+
+  forgetPresence(): void {
+    this.#present.clear();
+    this.#moves = undefined;
+  }
+
+  async loadPresence(): Promise<void> {
+    const moves = new Map<string, string | undefined>();
+    this.#moves = moves;
+    const answer = await this.#socket.retried(() => this.#socket.client.presence(this.#channel)).catch(tolerate);
+    if (this.#moves !== moves) return;
+    this.#moves = undefined;
+    this.#present = new Map(Object.values(answer?.clients ?? {}).map(({ client, user }) => [client, user]));
+    for (const [client, user] of moves) this.move(client, user);
+    this.#hub.changed();
+  }
+
+  async #loadMarkers(): Promise<void> {
+    if (peopleOf(this.#channel) || !this.#socket.mayCall("participants")) return;
+    const fresh = new Map<string, number>();
+    this.#freshMarkers = fresh;
+    const page = await this.#socket
+      .call("participants", { channel: this.#channel, limit: MAX_PARTICIPANTS })
+      .catch(tolerate);
+    if (this.#freshMarkers !== fresh) return;
+    this.#freshMarkers = undefined;
+    const participants = page && !page.next_after ? page.participants : [];
+    this.#markers = new Map(participants.map(({ user, read }) => [user, Math.max(read, fresh.get(user) ?? 0)]));
+    this.#hub.changed();
+  }
+}

@@ -1,0 +1,246 @@
+/** What an application sees of the library. */
+
+import type { Options } from "centrifuge";
+import type { Problem } from "./errors.mjs";
+
+/** The options of `connect`. Further ones go to `centrifuge`, such as `websocket` in Node 20. */
+export interface ConnectOptions extends Partial<Omit<Options, "getToken">> {
+  /** The gateway's port for users, such as `wss://chat.example.com/connection/websocket`. */
+  url: string;
+  /** Asks your backend for the user's token. Return nothing if nobody is signed in. After an error, it is called again. */
+  getToken?: () => Promise<string | null | undefined> | string | null | undefined;
+  /** Keeps unsent messages. The default is `localStorage`, where that works. `null` keeps them only in memory. */
+  storage?: MessageStorage | null;
+  /** The user's name, for a page that starts offline. The default is the name in the first token. */
+  user?: string;
+}
+
+/** The part of `localStorage` that the library uses. */
+export interface MessageStorage {
+  readonly length: number;
+  key(index: number): string | null;
+  getItem(key: string): string | null;
+  setItem(key: string, value: string): void;
+  removeItem(key: string): void;
+}
+
+/** A value that changes. A snapshot and its parts stay the same objects while their content stays. */
+export interface Store<Snapshot> {
+  /** Calls `listener` after each change. Returns the function that stops that. */
+  subscribe: (listener: () => void) => () => void;
+  getSnapshot: () => Snapshot;
+  /** Returns the snapshot before anything is loaded, for rendering on a server. */
+  getServerSnapshot: () => Snapshot;
+}
+
+/**
+ * One user's chat. Each change shows at once. Its promise rejects with a `ChatError` if it is refused, but you need not
+ * wait for it, because the snapshots have the reason, too.
+ */
+export interface Chat {
+  readonly connection: Store<ConnectionSnapshot>;
+  readonly list: List;
+  /** Opens a conversation or a room. Close it when you no longer show it. */
+  open: (channel: string, options?: ThreadOptions) => Thread;
+  /** Changes the user's own row, for all their devices. */
+  set: (channel: string, settings: Settings) => Promise<void>;
+  /** Takes the user out of a room. */
+  leave: (channel: string) => Promise<void>;
+  /** Stops `user` from writing to this user, except in rooms. */
+  block: (user: string) => Promise<void>;
+  unblock: (user: string) => Promise<void>;
+  /** Returns the names of all whom the user blocks. */
+  blocks: () => Promise<string[]>;
+  /** Returns all participants of a room, sorted by name. */
+  participants: (channel: string) => Promise<Participant[]>;
+  /** Connects again after the state "disconnected", with a new token of the same user. */
+  reconnect: () => void;
+  /** Ends the connection and all threads. Unsent messages stay in the storage. */
+  close: () => void;
+  /** @internal */
+  prepare: (channel: string, options: ThreadOptions) => Thread & { start: () => void; actions: ThreadActions };
+}
+
+export interface ConnectionSnapshot {
+  /** The library leaves "connecting" by itself, and "disconnected" only after `reconnect`. */
+  state: "connecting" | "connected" | "disconnected";
+  /** The user's name, once the first token has come. */
+  user: string | undefined;
+  /** The size of the largest message, in bytes. */
+  maxBytes: number;
+  /** Why the last attempt has failed, or why the connection has ended. */
+  error: Problem | undefined;
+}
+
+export interface List extends Store<ListSnapshot> {
+  /** Loads 1,000 further rows. */
+  more: () => Promise<void>;
+}
+
+export interface ListSnapshot {
+  /** The row with the newest message comes first, after rooms that show no message yet. Hidden rows are left out. */
+  rows: readonly Row[];
+  /** The number for a badge: the unread messages outside muted rows, up to 1,000. */
+  unread: number;
+  loaded: boolean;
+  /** Whether the user has further rows. */
+  hasMore: boolean;
+  /** The unsent messages of all chats. */
+  unsent: readonly Unsent[];
+  /** Why the user's last change was taken back, or why the list cannot load. */
+  error: Problem | undefined;
+}
+
+export interface Settings {
+  /** A muted row keeps its `unread`, but does not add to the badge. */
+  muted?: boolean;
+  /** A hidden row leaves the list until its next message. */
+  hidden?: boolean;
+  /** Up to 256 bytes of JSON for your application, such as a pin. `null` removes them. */
+  own?: unknown;
+}
+
+/** A conversation or a room, as the user sees it. */
+export interface Row extends Settings {
+  channel: string;
+  /** The other person. `null` in a room. */
+  with: string | null;
+  /** The newest offset. */
+  offset: number;
+  /** The offset up to which the user has read. */
+  read: number;
+  /** The same for the other person. `null` in a room. */
+  read_by_other: number | null;
+  unread: number;
+  /** The newest message. `text` is its beginning, and `data` is there if it has at most 1 KiB. */
+  last: {
+    offset: number;
+    user: string | null;
+    time: number;
+    text: string | null;
+    data?: unknown;
+    edited?: number;
+  } | null;
+  room?: boolean;
+  /** The number of a room's participants. */
+  participants?: number;
+  /** The user's rights in a room. */
+  allow?: readonly ("sub" | "pub" | "hst" | "prs")[];
+  /** What your backend has given the room, such as a title. */
+  data?: unknown;
+  /** Whether the user blocks the other person. */
+  blocked?: boolean;
+}
+
+export interface Message {
+  /** Names the message within its chat. */
+  offset: number;
+  id: string;
+  /** `null` for a message that your backend has published without a sender. */
+  user: string | null;
+  /** Unix milliseconds. */
+  time: number;
+  /** What was sent, or its newest edit. Another user can send any JSON value. */
+  data: unknown;
+  /** Set if `data` stands for bytes. */
+  encoding?: "base64";
+  /** The time of the newest edit. */
+  edited?: number;
+  /** Sorted by their keys. */
+  reactions?: readonly Reaction[];
+}
+
+export interface Reaction {
+  key: string;
+  count: number;
+  /** Whether the user has reacted so. */
+  mine: boolean;
+}
+
+/** A message of the user that is not stored yet. */
+export interface Unsent {
+  /** The stored message gets the same id. */
+  id: string;
+  channel: string;
+  time: number;
+  data: unknown;
+  /** Set for a quiet message. A thread lists one only if it was refused. */
+  quiet?: boolean;
+  /** Why it waits, although the device is online. The library tries again by itself. */
+  waiting?: Problem;
+  /** Why it was refused. It stays until `retry` or `discard`. */
+  error?: Problem;
+}
+
+export interface Participant {
+  user: string;
+  /** The offset up to which they have read. */
+  read: number;
+}
+
+export interface ThreadOptions {
+  /** Opens at the message with this offset. The default is the newest messages. */
+  around?: number | undefined;
+  /** Also loads your application's quiet messages. */
+  quiet?: boolean | undefined;
+}
+
+export interface ThreadSnapshot {
+  /** Oldest first: at most 1,000 consecutive messages, or about 8 MB. */
+  messages: readonly Message[];
+  unsent: readonly Unsent[];
+  /** With the option `quiet`, the quiet messages among the newest 50 offsets. */
+  quiet: readonly Message[];
+  /** The other users who are typing. */
+  typing: readonly string[];
+  /** The other users who have this chat open. */
+  present: readonly string[];
+  /** The two people of a conversation, or those of a room of up to 100. */
+  participants: readonly Participant[];
+  hasOlder: boolean;
+  /** While this is true, new messages are not added. */
+  hasNewer: boolean;
+  loaded: boolean;
+  /** The chat's row, if the list has it. */
+  row: Row | undefined;
+  /** Whether the user has no access, as after a kick. The thread returns by itself when they are added again. */
+  denied: boolean;
+  /** Whether the user blocks the other person. */
+  blocked: boolean;
+  /** False if the user has no access, or is read-only. */
+  canSend: boolean;
+  /** Why the user's last change was taken back, or why the messages cannot load. */
+  error: Problem | undefined;
+}
+
+export interface ThreadActions {
+  /** Sends a text or a JSON value. A `quiet` message is never unread, and is not among `messages`. */
+  send: (data: unknown, options?: { quiet?: boolean }) => Promise<void>;
+  /** Sends a refused message again. */
+  retry: (id: string) => Promise<void>;
+  /** Drops an unsent message. One that was on its way may still arrive. */
+  discard: (id: string) => void;
+  edit: (offset: number, data: unknown) => Promise<void>;
+  /** Adds the user's reaction, or takes it back if `on` is false. */
+  react: (offset: number, key: string, on?: boolean) => Promise<void>;
+  /** Deletes the user's own message for everybody. */
+  remove: (offset: number) => Promise<void>;
+  report: (offset: number, reason: string) => Promise<void>;
+  /** Tells that the user has read up to `offset`, by default all of `messages`. Call it as often as you like. */
+  markRead: (offset?: number) => void;
+  /** Tells the others that the user is typing. Call it for each key. */
+  type: () => void;
+  /** Loads 50 older messages. */
+  older: () => Promise<void>;
+  /** Loads 50 newer messages. */
+  newer: () => Promise<void>;
+  /** Jumps to the newest messages. Sending does that, too. */
+  newest: () => Promise<void>;
+}
+
+/** An open conversation or room. Its changes behave like those of `Chat`. */
+export interface Thread extends Store<ThreadSnapshot>, ThreadActions {
+  readonly channel: string;
+  /** Stops following the chat. Unsent messages and changes still leave. */
+  close: () => void;
+}
