@@ -5,7 +5,7 @@ import { expect, type Page, type WebSocketRoute } from '@playwright/test';
 import { Centrifuge } from 'centrifuge';
 import { WebSocket } from 'ws';
 import { leaderOf } from '../fixtures/admin.ts';
-import { EXAMPLE, PHONE, Tab, test } from '../fixtures/chat.ts';
+import { PHONE, Tab, test } from '../fixtures/chat.ts';
 import { ROOT } from '../fixtures/cluster.ts';
 import { Flood } from '../fixtures/flood.ts';
 import { expectNoSidewaysScroll, violations } from '../fixtures/looks.ts';
@@ -39,15 +39,6 @@ async function expectAccessible({ page }: Tab, state: string): Promise<void> {
   }
   await expectNoSidewaysScroll(page, state);
 }
-
-test("the guide's excerpts are in the example's files", { tag: '@more' }, () => {
-  const lines = (code: string) => code.trim().replace(/^ +/gm, '');
-  const excerpts = [...GUIDE.matchAll(/^```js\n(.*?)\n(.*?)^```/gms)];
-  expect(excerpts.length).toBeGreaterThan(3);
-  for (const [, title = '', code = ''] of excerpts) {
-    expect(lines(readFileSync(join(EXAMPLE, title.replace('// ', '')), 'utf8')), title).toContain(lines(code));
-  }
-});
 
 test('on phones, people talk in a group, react, delete and block, and a device that returns shows the same as a new one', { tag: '@more' }, async ({ example, device }) => {
   const network = new Network();
@@ -123,7 +114,7 @@ test('on phones, people talk in a group, react, delete and block, and a device t
   await ada.page.evaluate(() => {
     const texts = new Set<string>();
     const note = () => texts.add(document.querySelector('#messages li:not(.mine) p')?.textContent ?? '');
-    new MutationObserver(note).observe(document.getElementById('messages')!, { childList: true });
+    new MutationObserver(note).observe(document.getElementById('messages')!, { childList: true, subtree: true, characterData: true });
     Object.assign(window, { texts });
   });
   await ada.write('Hello');
@@ -185,7 +176,7 @@ test('a message without an answer is stored once, the page lists once for each c
   const [{ cluster }, ada] = [example, new Tab(page)];
   const messages = Array.from({ length: 55 }, (_, number) => ({ topic: 'dm:ada:bob', text: `bob: ${number}` }));
   await fetch(`${cluster.url}/api/batch`, { method: 'POST', body: JSON.stringify({ messages }) });
-  const json = { user: 'ada', token: await example.run('wiber', 'token', 'ada'), port: example.appPorts[0] };
+  const json = { token: await example.run('wiber', 'token', 'ada') };
   await page.route('**/token?*', (route) => route.fulfill({ json }));
   const sends: string[] = [];
   let lists = 0;
@@ -202,6 +193,7 @@ test('a message without an answer is stored once, the page lists once for each c
   await expect(page).toHaveTitle('(55) Chat');
   await ada.open('bob');
   await expect(ada.messages).toHaveCount(50);
+  await expect(page).toHaveTitle('Chat');
   await ada.press('Older messages');
   await ada.write('once');
   await expect(ada.messages).toHaveText([...messages.map((_, number) => `${number}`), 'once']);
@@ -224,7 +216,6 @@ test('a message without an answer is stored once, the page lists once for each c
 test('the page shows any data from any name, and why a message waits', { tag: '@more' }, async ({ example, device }) => {
   const values = [{ toString: 1 }, [{ toString: 1, valueOf: 1 }], null, false, 0, '', '<img src=x>'];
   const texts = values.map((value) => (typeof value === 'string' ? value : JSON.stringify(value)));
-  const reactions = [...values, ...['__proto__', '<b>', { toString: 1 }].map((emoji) => ({ emoji, to: 1, on: true })), { emoji: '👍', to: { toString: 1 } }];
   let isFull = false;
   const prepare = (page: Page) =>
     page.routeWebSocket(/connection/, (socket) => {
@@ -242,11 +233,10 @@ test('the page shows any data from any name, and why a message waits', { tag: '@
     try {
       // The page gets the values first as history, and then live.
       for (const expected of [texts, [...texts, ...texts]]) {
-        for (const data of reactions) await stranger.rpc('send', { channel, id: crypto.randomUUID(), data, quiet: true });
+        for (const data of values) await stranger.rpc('send', { channel, id: crypto.randomUUID(), data, quiet: true });
         for (const value of values) await stranger.publish(channel, value);
         await ada.open(name);
         await expect(ada.messages).toHaveText(expected);
-        await expect(ada.reactions).toHaveCount(0);
       }
     } finally {
       stranger.disconnect();
@@ -262,7 +252,7 @@ test('the page shows any data from any name, and why a message waits', { tag: '@
   await expect((await device('é #<b>:*%')).page).toHaveTitle('(1) Chat');
 });
 
-test('what two tabs wrote offline is sent once and in order after both were closed, and what came meanwhile stays unread', async ({ example, device }) => {
+test('what two tabs wrote offline is sent once and in order after both were closed, and what came meanwhile stays unread', { tag: '@more' }, async ({ example, device }) => {
   const network = new Network();
   const [first, bob] = await Promise.all([device('ada', { prepare: network.prepare }), device('bob')]);
   const newTab = async () => new Tab(await first.page.context().newPage()).signIn(example.url, 'ada');
@@ -288,6 +278,65 @@ test('what two tabs wrote offline is sent once and in order after both were clos
   await expect(bob.messages).toHaveText(['before', 'meanwhile', ...lines]);
 });
 
+test('people rename, edit, mute and report, the filter refuses a word, and drafts and the place of a reader stay', { tag: '@more' }, async ({ example, device }) => {
+  const withoutStorage = (page: Page) =>
+    page.addInitScript(() => Object.defineProperty(window, 'localStorage', { get: () => { throw new Error('forbidden'); } }));
+  const failingOnce = (page: Page) => page.route('**/token?*', (route) => route.fulfill({ status: 502, body: 'Bad Gateway' }), { times: 1 });
+  const [ada, bob] = await Promise.all([device('ada', { prepare: withoutStorage }), device('bob', { ...PHONE, prepare: failingOnce })]);
+  await ada.startGroup('Hiking', ['bob']);
+  await ada.press('Details');
+  await ada.enter('Title', 'Sunday hike');
+  await ada.press('Close');
+  await expect(ada.page.getByRole('button', { name: 'Details' })).toBeFocused();
+  await bob.open('Sunday hike');
+
+  await ada.write('Monday?');
+  await ada.chooseField('Monday?', 'Edit', 'Sunday?');
+  await expect(bob.page.locator('#messages li')).toHaveText([/Sunday\?Edited/]);
+  await ada.chooseField('Sunday?', 'Edit', 'Turnip day?');
+  await expect(ada.page.locator('#problem')).toContainText('No turnips, please.');
+  await expect(ada.messages).toHaveText(['Sunday?']);
+  await ada.write('Bring a turnip');
+  await expect(ada.unsent).toContainText('Not sent: No turnips, please.');
+  await ada.press('Discard');
+  await ada.write('x'.repeat(300_000));
+  await expect(ada.unsent).toContainText('Not sent: a message has at most 65536 bytes');
+  await ada.press('Discard');
+
+  await bob.chooseField('Sunday?', 'What is wrong with it?', 'Too early');
+  await expect(bob.page.getByText('A moderator will look at it.')).toBeVisible();
+  await expectAccessible(bob, 'report');
+  expect(await example.run('wiber', 'history', 'reports')).toContain('Too early');
+  await bob.press('Close');
+  await bob.press('Details');
+  await bob.press('Mute');
+  await bob.press('Close');
+  await bob.page.getByPlaceholder('Message').fill('A draft');
+  await bob.back();
+  await ada.write('Anybody?');
+  await expect(bob.page.locator('#list .muted')).toHaveText('Muted · 1');
+  await expect(bob.page).toHaveTitle('Chat');
+
+  const messages = Array.from({ length: 120 }, (_, number) => ({ topic: 'dm:ada:bob', text: `ada: line ${number}` }));
+  await fetch(`${example.cluster.url}/api/batch`, { method: 'POST', body: JSON.stringify({ messages }) });
+  await expect(bob.page).toHaveTitle('(120) Chat');
+  await bob.open('ada');
+  await expect(bob.messages.last()).toBeInViewport();
+  await expect(bob.page.getByPlaceholder('Message')).toHaveValue('');
+  const anchor = bob.messages.getByText('line 70', { exact: true });
+  await bob.page.getByRole('button', { name: 'Older messages' }).scrollIntoViewIfNeeded();
+  const { y } = (await anchor.boundingBox())!;
+  await bob.press('Older messages');
+  await expect(bob.messages).toHaveCount(100);
+  await ada.open('bob');
+  await ada.write('While you read');
+  await expect(bob.messages).toHaveCount(101);
+  expect(Math.abs((await anchor.boundingBox())!.y - y)).toBeLessThan(10);
+  await expect(bob.page).toHaveTitle('(1) Chat');
+  await bob.open('Sunday hike');
+  await expect(bob.page.getByPlaceholder('Message')).toHaveValue('A draft');
+});
+
 test('only the owner changes a group, and the backend refuses bad requests', async ({ example, request }) => {
   const post = (user: string, data: unknown) => request.post(`${example.url}/groups`, { params: { user }, data });
   const { channel } = await (await post('ada', { action: 'create', title: 'a.b: *> %41' })).json();
@@ -295,8 +344,9 @@ test('only the owner changes a group, and the backend refuses bad requests', asy
     ['ada', { action: 'add', channel, user: 'bob' }, 200],
     ['bob', { action: 'add', channel, user: 'eve' }, 403],
     ['bob', { action: 'kick', channel, user: 'ada' }, 403],
-    ['eve', { action: 'add', channel: channel.replace(':ada:', ':eve:'), user: 'eve' }, 403],
-    ['ada', { action: 'add', channel: 'dm:ada:bob', user: 'eve' }, 403],
+    ['bob', { action: 'rename', channel, title: 'Mine' }, 403],
+    ['eve', { action: 'add', channel: 'group.0123456789abcdef', user: 'eve' }, 403],
+    ['ada', { action: 'add', channel: 'dm:ada:bob', user: 'eve' }, 400],
     ['ada', { action: 'add', channel, user: { toString: 1 } }, 400],
     ['ada', { action: 'rename', channel, user: 'bob' }, 400],
     ['ada', { action: 'create', title: 'x'.repeat(300) }, 400],

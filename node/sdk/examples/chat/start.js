@@ -1,13 +1,26 @@
-// Starts a Wiber cluster in the current folder, and then the backend. Ctrl-C ends both, and keeps the messages.
+// Builds the page, and starts a Wiber cluster in the current folder and then the backend.
+// Ctrl-C ends both, and keeps the messages.
 // In production, run Wiber as a service, and server/main.js by itself.
 
 import { spawn } from "node:child_process";
+import { randomBytes } from "node:crypto";
 import { once } from "node:events";
+import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
+import { build } from "vite";
 
-const { WIBER_APP_PORT = "8000", NODE_DATA_ROOT = ".data" } = process.env;
-const FLAGS = `--app-port ${WIBER_APP_PORT} --app-recovery-needs-history --app-queue chat --bind 127.0.0.1`;
+const { PORT = "3000", WIBER_APP_PORT = "8000", NODE_DATA_ROOT = ".data" } = process.env;
+const CHECK_SECRET_FILE = `${NODE_DATA_ROOT}/check.secret`;
+const FLAGS = [
+  "--bind=127.0.0.1",
+  `--app-port=${WIBER_APP_PORT}`,
+  "--app-recovery-needs-history",
+  "--app-queue=chat",
+  "--app-reports=reports",
+  `--app-check=http://127.0.0.1:${PORT}/check`,
+  `--app-check-secret-file=${CHECK_SECRET_FILE}`,
+];
 
 /** @type {import("node:child_process").ChildProcess[]} */
 const children = [];
@@ -36,12 +49,19 @@ async function stop(exitCode) {
   for (const child of children) if (child.kill("SIGTERM")) await once(child, "exit");
 }
 
+await build({ root: fileURLToPath(new URL(".", import.meta.url)), logLevel: "warn" });
+
+mkdirSync(NODE_DATA_ROOT, { recursive: true });
+if (!existsSync(CHECK_SECRET_FILE))
+  writeFileSync(CHECK_SECRET_FILE, `whsec_${randomBytes(32).toString("base64")}\n`, { mode: 0o600 });
+
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => stop(0));
 
-start("wiber", ["up", "--no-open", ...FLAGS.split(" ")]).on("line", (line) => {
+start("wiber", ["up", "--no-open", ...FLAGS]).on("line", (line) => {
   if (!line.startsWith("Nodes: ") || isStopping) return;
   start(process.execPath, [fileURLToPath(import.meta.resolve("./server/main.js"))], {
     WIBER_APP_SECRET_FILE: `${NODE_DATA_ROOT}/app.secret`,
+    WIBER_APP_CHECK_SECRET_FILE: CHECK_SECRET_FILE,
     ...process.env,
     WIBER_ADDR: line.match(/(?<= at )[^,]+/g)?.join(),
   });

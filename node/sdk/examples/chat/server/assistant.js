@@ -2,7 +2,7 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 import { Chat, defaultClient } from "wiber";
-import { ASSISTANT } from "../public/names.js";
+import { ASSISTANT } from "./login.js";
 
 const DRAFT_EVERY_MS = 200;
 

@@ -1,14 +1,14 @@
-// The route POST /groups: creates a group, adds a person or kicks one. Wiber enforces the list of participants, and
-// this file decides who may change it.
+// The route POST /groups: creates or renames a group, adds a person or kicks one. Wiber enforces the list of
+// participants, and this file decides who may change it.
 
 import { randomBytes } from "node:crypto";
 import { Chat, conversation } from "wiber";
-import { groupChannel, groupOf } from "../public/names.js";
 import { isUser, userOf } from "./login.js";
 
 /** A group of this size accepts no further person. The page lists only one page of participants. */
 const MAX_PEOPLE = 100;
-const MAX_CHANNEL_BYTES = 249;
+const TITLE = /^[^\p{Cc}\p{Cs}]{1,40}$/u;
+const GROUP = /^group\.[0-9a-f]{16}$/;
 
 const chat = new Chat();
 
@@ -39,14 +39,19 @@ export async function groups(request, response) {
   }
 }
 
+/** @param {unknown} title */
+function checkedTitle(title) {
+  if (typeof title === "string" && TITLE.test(title)) return title;
+  throw new Refusal(400, "A group's name has 1 to 40 characters.");
+}
+
 /**
  * @param {string} owner
  * @param {unknown} title
  */
 async function create(owner, title) {
-  if (typeof title !== "string" || !title) throw new Refusal(400, "A group needs a name.");
-  const channel = groupChannel({ id: randomBytes(8).toString("hex"), owner, title });
-  if (Buffer.byteLength(channel) > MAX_CHANNEL_BYTES) throw new Refusal(400, "That name is too long.");
+  const channel = `group.${randomBytes(8).toString("hex")}`;
+  await chat.setRoomData(channel, { title: checkedTitle(title), owner });
   await chat.addParticipant(channel, owner);
   return channel;
 }
@@ -55,16 +60,19 @@ async function create(owner, title) {
  * @param {string} me
  * @param {Record<string, unknown>} body
  */
-async function change(me, { action, channel, user }) {
-  if (typeof channel !== "string" || !isUser(user)) throw new Refusal(400, "There is no such group or person.");
-  if (groupOf(channel)?.owner !== me) throw new Refusal(403, "Only the group's owner may do that.");
-  if (action === "add") {
+async function change(me, { action, channel, user, title }) {
+  if (typeof channel !== "string" || !GROUP.test(channel)) throw new Refusal(400, "There is no such group.");
+  const group = Object((await chat.conversation(channel, me))?.data);
+  if (group.owner !== me) throw new Refusal(403, "Only the group's owner may do that.");
+  if (action === "rename") {
+    await chat.setRoomData(channel, { ...group, title: checkedTitle(title) });
+  } else if (action === "add" && isUser(user)) {
     await checkMayAdd(me, channel, user);
     await chat.addParticipant(channel, user);
-  } else if (action === "kick") {
+  } else if (action === "kick" && isUser(user)) {
     await chat.removeParticipant(channel, user);
   } else {
-    throw new Refusal(400, "The action is create, add or kick.");
+    throw new Refusal(400, "There is no such action or person.");
   }
   return channel;
 }
@@ -79,8 +87,7 @@ async function checkMayAdd(me, channel, user) {
     chat.conversation(channel, me),
     chat.conversation(conversation(me, user), user),
   ]);
-  if (!own?.participants) throw new Refusal(403, "You are not in this group.");
-  if (own.participants >= MAX_PEOPLE) throw new Refusal(409, "The group is full.");
+  if ((own?.participants ?? 0) >= MAX_PEOPLE) throw new Refusal(409, "The group is full.");
   // A block does not hold in rooms, so a blocked person could otherwise reach the blocker through a new group.
   if (theirs?.blocked) throw new Refusal(403, "You cannot add this person.");
 }

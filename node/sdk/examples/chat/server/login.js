@@ -1,6 +1,7 @@
 // Decides who makes a request. Replace this file with your application's login.
 
-import { ASSISTANT } from "../public/names.js";
+/** The user who answers by itself. */
+export const ASSISTANT = "assistant";
 
 /** Two such names always fit into the name of a conversation. */
 const NAME = /^(?:[^\p{Cc}\p{Cs}\p{Z}]| ){1,30}$/u;

@@ -1,14 +1,12 @@
 // Writes the mail about unread messages. It quotes no message, so a deleted message leaves no copy.
 
-import { titleOf } from "../public/names.js";
-
 /**
  * @param {string} person
  * @param {import("wiber").Conversation} row
  */
-export async function sendMail(person, { topic, isRoom, unread }) {
+export async function sendMail(person, { other, data, unread }) {
   const count = unread === 1 ? "1 unread message" : `${unread} unread messages`;
-  const subject = `${count} ${isRoom ? "in" : "from"} ${titleOf(topic, person)}`;
+  const subject = `${count} ${other === null ? `in ${Object(data).title}` : `from ${other}`}`;
   // Look up the person's address and call your mailer here. If that throws, Wiber tries again later.
   console.log(`Mail to ${JSON.stringify(person)}: ${JSON.stringify(subject)}`);
 }

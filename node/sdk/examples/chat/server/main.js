@@ -1,21 +1,21 @@
-// The backend: the page's files, two routes and one task. No message passes through it.
+// The backend: the page's files, three routes and one task.
 
 import { fileURLToPath } from "node:url";
 import express from "express";
 import { Worker } from "wiber";
+import { check } from "./check.js";
 import { groups } from "./groups.js";
 import { message, queue } from "./task.js";
 import { token } from "./token.js";
 
 const port = Number(process.env.PORT ?? 3000);
-const folder = (/** @type {string} */ base) => express.static(fileURLToPath(new URL(".", base)));
 
 const server = express()
   .set("env", "production") // keeps the stack of an error out of the response
   .post("/token", token)
   .post("/groups", express.json(), groups)
-  .use("/centrifuge", folder(import.meta.resolve("centrifuge")))
-  .use(folder(import.meta.resolve("../public/index.html")))
+  .post("/check", express.raw({ type: "*/*", limit: "1mb" }), check)
+  .use(express.static(fileURLToPath(new URL("../dist", import.meta.url))))
   .listen(port, "127.0.0.1", (error) => {
     if (error) throw error;
     console.log(
@@ -24,4 +24,5 @@ const server = express()
   });
 
 new Worker(queue, [message], { concurrency: 16, graceMs: 5000 });
-process.once("SIGTERM", () => server.close()); // the worker stops by itself
+// The worker stops by itself. A connection on which no request has come yet would keep the server open.
+process.once("SIGTERM", () => server.close().closeAllConnections());

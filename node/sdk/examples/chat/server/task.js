@@ -1,9 +1,9 @@
 // The task that Wiber starts for each message: it waits, and then mails those who have not read the message.
 
 import { Chat, Queue } from "wiber";
-import { ASSISTANT, pairOf } from "../public/names.js";
+import { peopleOf } from "wiber/conversation";
 import { answer } from "./assistant.js";
-import { isUser } from "./login.js";
+import { ASSISTANT, isUser } from "./login.js";
 import { sendMail } from "./mail.js";
 
 const MAIL_AFTER_MS = Number(process.env.MAIL_AFTER_MS ?? 30_000);
@@ -14,15 +14,15 @@ export const queue = new Queue("chat");
 export const message = queue.task("message", async (/** @type {import("wiber").MessageJob} */ sent, job) => {
   const { channel, offset, user } = sent;
   if (job.headers["wiber-quiet"] !== undefined) return;
-  if (user !== ASSISTANT && pairOf(channel).includes(ASSISTANT)) return answer(sent, job);
+  if (user !== ASSISTANT && peopleOf(channel)?.includes(ASSISTANT)) return answer(sent, job);
 
   await job.wait("pause", { timeoutMs: MAIL_AFTER_MS }); // occupies no worker, and survives a restart
 
   const recent = (await chat.history(channel, { before: offset + 1 })).filter(({ quiet }) => !quiet);
   if (recent.at(-1)?.offset !== offset) return; // deleted meanwhile
-  for await (const person of peopleOf(channel)) {
+  for await (const person of everybodyIn(channel)) {
     const row = isUser(person) && (await chat.conversation(channel, person));
-    if (!row || row.blocked) continue;
+    if (!row || row.blocked || row.muted) continue;
     // Only a person's first unread message causes a mail, so the next mail comes after they have read.
     const firstUnread = recent.find((each) => each.offset > row.read && each.sender !== person);
     if (firstUnread?.offset === offset) await job.step(`mail ${person}`, () => sendMail(person, row));
@@ -30,8 +30,9 @@ export const message = queue.task("message", async (/** @type {import("wiber").M
 });
 
 /** @param {string} channel */
-async function* peopleOf(channel) {
-  if (channel.startsWith("dm:")) return yield* new Set(pairOf(channel));
+async function* everybodyIn(channel) {
+  const pair = peopleOf(channel);
+  if (pair) return yield* new Set(pair);
   let after;
   do {
     const page = await chat.participants(channel, { after });

@@ -5,7 +5,17 @@ import { userToken } from "wiber";
 import { userOf } from "./login.js";
 
 const secret = readFileSync(process.env.WIBER_APP_SECRET_FILE ?? ".data/app.secret");
-const port = Number(process.env.WIBER_APP_PORT ?? 8000);
+const calls = /** @type {const} */ ([
+  "edit",
+  "react",
+  "delete",
+  "report",
+  "set",
+  "block",
+  "unblock",
+  "leave",
+  "participants",
+]);
 
 /**
  * @param {import("express").Request} request
@@ -14,6 +24,5 @@ const port = Number(process.env.WIBER_APP_PORT ?? 8000);
 export function token(request, response) {
   const user = userOf(request);
   if (!user) return response.status(401).json({ error: "Sign in first." });
-  const token = userToken(user, secret, { calls: ["participants", "leave", "block", "unblock", "delete"] });
-  return response.json({ user, token, port });
+  return response.json({ token: userToken(user, secret, { calls }) });
 }

@@ -1,0 +1,73 @@
+// The open chat: its header, its messages and the field for writing.
+
+import { useEffect, useRef, useState } from "react";
+import { type OpenThread, useThread } from "wiber/react";
+import { Composer } from "./Composer";
+import { chat } from "./chat";
+import { Details } from "./Details";
+import { Messages } from "./Messages";
+import { titleOf } from "./names";
+import { Badge, Unseen } from "./parts";
+import { Scroller } from "./Scroller";
+
+export function OpenChat({ channel, unread }: { channel: string; unread: number }) {
+  const thread = useThread(chat, channel, { quiet: true });
+  const [showsDetails, setShowsDetails] = useState(false);
+  const heading = useRef<HTMLHeadingElement>(null);
+  useEffect(() => heading.current?.focus(), []);
+
+  return (
+    <section id="thread" aria-labelledby="title">
+      <header>
+        <a id="back" href="#chats">
+          <Unseen>All chats</Unseen>
+          <Badge unread={unread} />
+        </a>
+        <div className="titles">
+          <h1 id="title" ref={heading} dir="auto" tabIndex={-1}>
+            {titleOf(channel, thread.row)}
+          </h1>
+          <p id="subtitle">
+            <Subtitle thread={thread} />
+          </p>
+        </div>
+        {!thread.denied && (
+          <button type="button" onClick={() => setShowsDetails(true)}>
+            Details
+          </button>
+        )}
+      </header>
+      <Scroller thread={thread}>
+        <Messages thread={thread} />
+      </Scroller>
+      {thread.error && !showsDetails && (
+        <p id="problem" role="alert">
+          That did not work: {thread.error.message}
+        </p>
+      )}
+      <p id="closed" className="hint" role="status">
+        {obstacleOf(thread)}
+      </p>
+      {!obstacleOf(thread) && <Composer channel={channel} thread={thread} />}
+      {showsDetails && <Details channel={channel} thread={thread} onClose={() => setShowsDetails(false)} />}
+    </section>
+  );
+}
+
+function obstacleOf({ denied, blocked, canSend }: OpenThread) {
+  if (denied) return "You are not in this chat.";
+  if (blocked) return "You have blocked this person.";
+  return canSend ? "" : "You can only read this chat.";
+}
+
+function Subtitle({ thread: { typing, row, present } }: { thread: OpenThread }) {
+  if (typing.length > 0) {
+    return (
+      <>
+        <bdi>{typing[0]}</bdi> is typing…
+      </>
+    );
+  }
+  if (row?.participants) return row.participants === 1 ? "Only you" : `${row.participants} people`;
+  return present.length > 0 && "Here now";
+}
