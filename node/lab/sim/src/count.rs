@@ -294,6 +294,7 @@ counts! {
     RoomsDeletedRepeat "rooms: late repeat of a deleted message stores nothing",
     RoomsAmended "rooms: edit or reaction acknowledged",
     RoomsPaged "rooms: page of messages follows from the log",
+    RoomsImported "rooms: imported chat is exported as it was written",
     RoomsErased "rooms: person erased",
     RoomsErasedAtOnce "rooms: one notice deletes several messages",
     RoomsReloaded "rooms: device subscribes again after an erasure",

@@ -224,6 +224,8 @@ fn exposing_room_faults(mutant: Mutant) -> Option<&'static [Fault]> {
         | Mutant::HiddenAmendmentShown
         | Mutant::RepeatRevivesErased
         | Mutant::AnnouncedTwice
+        | Mutant::ChatImportNotFenced
+        | Mutant::SurveyMissesSenders
         | Mutant::EmptiedUntold
         | Mutant::ErasureUntold
         | Mutant::Breaks(Invariant::Rooms) => &[Fault::Reset],

@@ -59,3 +59,5 @@ pub(crate) const SCHEDULED_QUEUES: [&str; 2] = ["cron.a", "cron.b"];
 /// A topic that tracks which numbered call was applied last. Call N sets `max_deliveries` of the topic's group to N.
 /// The topic has no records.
 pub(crate) const CALL_COUNTER_TOPIC: &str = "once.calls";
+/// Begins the names of the rooms that are imported. Their client compares each with its export.
+pub(crate) const MOVED_PREFIX: &str = "moved.";

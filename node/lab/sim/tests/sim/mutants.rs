@@ -523,6 +523,16 @@ fn a_message_that_leaves_without_a_job_is_detected() {
 }
 
 #[test]
+fn an_import_that_stores_a_message_twice_is_detected() {
+    assert_detected_as(Mutant::ChatImportNotFenced, "the import of");
+}
+
+#[test]
+fn an_erasure_that_misses_the_messages_before_a_room_is_detected() {
+    assert_detected_as(Mutant::SurveyMissesSenders, "the erasure of");
+}
+
+#[test]
 fn a_deleted_room_that_opens_to_tokens_is_detected() {
     assert_detected_as(Mutant::DeletedRoomOpens, "being a room");
     assert_detected_as(Mutant::ClosedNameNotSaved, "being a room");

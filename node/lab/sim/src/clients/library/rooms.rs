@@ -8,6 +8,7 @@ mod backend;
 mod devices;
 mod gateway;
 mod labels;
+mod moves;
 mod users;
 
 use std::{
@@ -97,6 +98,7 @@ impl Clients {
         });
         app.start_gateways();
         app.start_devices();
+        app.start_imports();
         // The second program stays with one node, so that the two often propose the same jobs.
         for client in [&app.gateways[0].base.client, &app.pinned[0]] {
             let client = client.clone();

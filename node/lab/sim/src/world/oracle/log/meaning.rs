@@ -164,6 +164,7 @@ impl Inner {
                 || tasks::is_task_record(&records[0])
                 || steps::is_flow_record(&records[0])
                 || records[0].extras().note().is_some()
+                || records[0].topic.starts_with(crate::topic_names::MOVED_PREFIX)
                 || self.apply_to_chat(world, at.index, &records[0], own[0])
                 || self.apply_to_rooms(world, at.index, &records[0], own[0])
             {

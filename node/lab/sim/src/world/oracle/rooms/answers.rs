@@ -296,9 +296,12 @@ impl Rooms {
         self.channels.iter().try_for_each(|channel| {
             let is_gone =
                 |at: &Version| !at.seats.contains_key(person) || !at.is_room && at.blockers.is_empty();
+            let is_surveyed =
+                channel.at(floor).is_room && self.surveys_from.is_some_and(|first| first <= floor);
             let mut earlier = channel.stored(&channel.now, 0, channel.at(floor).end);
-            let kept = earlier
-                .find(|(_, of)| with_messages && of.is_in_room && of.sender.as_deref() == Some(person));
+            let kept = earlier.find(|(_, of)| {
+                with_messages && (of.is_in_room || is_surveyed) && of.sender.as_deref() == Some(person)
+            });
             require(channel.since(floor).any(is_gone) && kept.is_none(), || {
                 format!(
                     "the erasure of {person} has left a row or {kept:?} in {}",
