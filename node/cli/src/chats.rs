@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use wiber_client::{Client, Json, Report, SettingsChange};
+use wiber_protocol::chat::export::{PAUSE_LINE, RESUME_LINE};
 
 use crate::{dm::parse_person, exit_codes, format::print_json, nodes::NodesOptions, output, runtime, topic};
 
@@ -164,7 +165,11 @@ async fn export(client: &Client, person: Option<&str>) -> anyhow::Result<()> {
             .context("the export is not whole")?;
         after = page.next_after;
         let end = after.is_none().then_some(wiber_import::END_LINE);
-        for line in page.lines.iter().map(String::as_str).chain(end) {
+        let lines = page.lines.iter().map(String::as_str);
+        for line in lines
+            .filter(|line| ![PAUSE_LINE, RESUME_LINE].contains(line))
+            .chain(end)
+        {
             text.push_str(line);
             text.push('\n');
         }

@@ -100,7 +100,7 @@ impl Client {
         self.ask_for_chat(request, Response::exported).await
     }
 
-    /// Imports whole chats from lines in the form of [`Self::export_chats`]: at most 1 MB, 10,000 lines and about 200
+    /// Imports whole chats from lines in the form of [`Self::export_chats`]: at most 1 MB, 10,000 lines and about 30
     /// chats. Stores nothing if a line has a mistake.
     pub async fn import_chats(&self, lines: Vec<String>) -> Result<ImportSummary, RoomError> {
         self.import_lines(lines, false).await

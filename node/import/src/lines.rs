@@ -24,6 +24,8 @@ const EARLIEST_MS: i64 = 315_532_800_000;
 pub(crate) enum Line {
     Start,
     End,
+    Pause,
+    Resume,
     Room(Chat),
     Conversation(Chat),
     Participant(Participant),
@@ -175,6 +177,8 @@ impl Line {
         Ok(match &*kind.name.context(TYPES)? {
             "export" => Self::Start,
             "end" => Self::End,
+            "pause" => Self::Pause,
+            "resume" => Self::Resume,
             "room" => Self::Room(keys(text)?),
             "conversation" => Self::Conversation(keys(text)?),
             "participant" => Self::Participant(keys(text)?),

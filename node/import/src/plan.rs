@@ -23,6 +23,9 @@ use crate::{
     spool::Spool,
 };
 
+const MISSING_PAGE: &str =
+    "a chat lacks a page of its export; pass all of its pages together, or use `wiber chats import`";
+
 /// Takes the steps of a plan.
 pub trait Steps {
     fn add(&mut self, step: Step) -> impl Future<Output = anyhow::Result<()>>;
@@ -60,6 +63,8 @@ pub struct Plan {
     /// The edits and reactions of `chat` that have no offset yet.
     amendments: Box<dyn Spool>,
     is_export_open: bool,
+    /// Whether the last line was the end of a page within a chat.
+    is_paused: bool,
     now_ms: i64,
     pub messages: u64,
 }
@@ -73,6 +78,7 @@ impl Plan {
             ranks: Vec::new(),
             amendments,
             is_export_open: false,
+            is_paused: false,
             now_ms,
             messages: 0,
         }
@@ -86,7 +92,11 @@ impl Plan {
     pub fn check(&mut self, number: u64, text: &str) -> anyhow::Result<CheckedLine> {
         let now_ms = self.now_ms;
         let is_export = self.is_export_open;
-        let checked = match Line::parse(text)? {
+        let line = Line::parse(text)?;
+        let was_paused = std::mem::replace(&mut self.is_paused, matches!(line, Line::Pause));
+        ensure!(was_paused == matches!(line, Line::Resume), MISSING_PAGE);
+        let checked = match line {
+            Line::Pause | Line::Resume => Checked::Nothing,
             Line::Start => {
                 let was_open = std::mem::replace(&mut self.is_export_open, true);
                 ensure!(
@@ -191,8 +201,9 @@ impl Plan {
         Ok(())
     }
 
-    /// Fails if the file is an export without its last line.
+    /// Fails if the file is an export without its last line, or ends within a chat.
     pub fn check_end(&self) -> anyhow::Result<()> {
+        ensure!(!self.is_paused, MISSING_PAGE);
         ensure!(
             !self.is_export_open,
             "the export is not whole, because its last line is missing; export again"

@@ -5,6 +5,7 @@ import json
 import random
 import subprocess
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -278,4 +279,17 @@ def test_a_call_with_a_mistake_or_beyond_a_limit_imports_nothing(new_node: Nodes
             with pytest.raises((wiber.Refused, ValueError), match="use `wiber chats import`"):
                 chat.import_chats(large)
         assert len(exported(new_node)) == 2
-        assert chat.import_chats(rooms[:200]).chats == 200
+        assert chat.import_chats(rooms[:30]).chats == 30
+
+
+def test_an_import_refuses_a_chat_that_lacks_a_page_of_its_export(own_node: Nodes, new_node: Nodes) -> None:
+    with wiber.Client(own_node.addresses) as old_client, wiber.Client(new_node.addresses) as new_client:
+        old, new = wiber.Chat(client=old_client), wiber.Chat(client=new_client)
+        old.import_chats([ROOM, *[message(time=datetime.now(UTC), data="x" * 10_000)] * 40])
+        first = old.export()
+        second = old.export(after=first.next_after)
+        for page in first, second:
+            with pytest.raises(wiber.Refused, match="lacks a page"):
+                new.import_chats(page.items)
+        assert new.import_chats(first.items + second.items).messages == 40
+    assert {line["type"] for line in exported(new_node)} == {"export", "room", "message", "end"}

@@ -249,7 +249,7 @@ async fn export(
 
 #[derive(JsonSchema)]
 struct ChatImport {
-    /// Each is a JSON object, or its text. At most 1 MB, 10,000 lines and about 200 chats.
+    /// Each is a JSON object, or its text. At most 1 MB, 10,000 lines and about 30 chats.
     #[schemars(with = "Vec<AnyJson>")]
     lines: Vec<String>,
     /// Returns all mistakes, and stores nothing.
@@ -270,6 +270,7 @@ impl FromParams for ChatImport {
 
 async fn import(
     State(gateway): State<GatewayState>,
+    _: QueryOf<NoParams>,
     JsonBody(import): JsonBody<ChatImport>,
 ) -> Result<Json<ImportSummary>, ApiError> {
     let client = gateway.messages.running_client()?;

@@ -15,6 +15,11 @@ use crate::{
     wire,
 };
 
+/// A page that ends within a chat ends with the first of these, and the next page begins with the second. So an import
+/// notices a chat that lacks a page.
+pub const PAUSE_LINE: &str = r#"{"type":"pause"}"#;
+pub const RESUME_LINE: &str = r#"{"type":"resume"}"#;
+
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Line<'a> {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use wiber_protocol::chat::{
     calls::Declined,
     conversation::{people_of, side_of},
-    export::{ChatLine, ExportPage, Line, ParticipantLine},
+    export::{ChatLine, ExportPage, Line, PAUSE_LINE, ParticipantLine, RESUME_LINE},
     import::check_chat,
     rooms::Right,
 };
@@ -44,6 +44,12 @@ enum Cursor {
         after: (String, String),
     },
     End,
+}
+
+impl Cursor {
+    fn is_within_chat(&self) -> bool {
+        matches!(self, Self::Participants { .. } | Self::Messages { .. })
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -92,7 +98,7 @@ impl Calls {
             own_chats: person
                 .map(|person| chats_of(&replica.state.read(), person))
                 .unwrap_or_default(),
-            lines: Vec::new(),
+            lines: Vec::from_iter(cursor.is_within_chat().then(|| RESUME_LINE.to_owned())),
             bytes: 0,
         };
         for _ in 0..PAGE_STEPS {
@@ -110,6 +116,8 @@ impl Calls {
         }
         let mut page = ExportPage::default();
         page.lines = export.lines;
+        page.lines
+            .extend(cursor.is_within_chat().then(|| PAUSE_LINE.to_owned()));
         if !matches!(cursor, Cursor::End) {
             page.next_after =
                 Some(serde_json::to_string(&cursor).expect("a cursor has only strings and numbers"));

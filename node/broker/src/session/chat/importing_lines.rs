@@ -8,8 +8,9 @@ use wiber_protocol::chat::import::{ImportLines, ImportMistake, ImportSummary, St
 use super::{CallError, Calls, NotStored};
 use crate::platform::pauses::yield_if_slice_used;
 
-/// With more, a call could outlast its caller's patience. Most chats take one, for their place in the lists.
-const MAX_COMMITS: usize = 256;
+/// With more, and 20 ms between the nodes, a client would give up its attempt. Most chats take one, for their place in the
+/// lists.
+const MAX_COMMITS: usize = 40;
 
 #[derive(Default)]
 struct Entries {
@@ -32,7 +33,7 @@ impl Steps for Entries {
         self.commits += self.current.commits();
         anyhow::ensure!(
             self.commits <= MAX_COMMITS,
-            "one call imports about 200 chats, or fewer if their offsets have long gaps; pass fewer, or use `wiber chats import`"
+            "one call imports about 30 chats, or fewer if their offsets have long gaps; pass fewer, or use `wiber chats import`"
         );
         let steps = self.current.take();
         self.complete.extend((!steps.is_empty()).then_some(steps));

@@ -29,7 +29,18 @@ from ..forms.chat import (
 )
 from ..forms.errors import OutcomeUnknown, Refused
 from ..forms.message import line, new_id, one_topic, word
-from .chat_arguments import as_json, call_keys, call_line, checked_flag, cursor, data_json, optional, person_word, whole
+from .chat_arguments import (
+    as_json,
+    call_keys,
+    call_line,
+    checked_flag,
+    cursor,
+    data_json,
+    import_json,
+    optional,
+    person_word,
+    whole,
+)
 from .client import Client, default_client
 from .people import check_person, checked_names
 
@@ -356,7 +367,7 @@ class Chat:
 
     @on_loop
     async def aimport_chats(self, lines: Iterable[Mapping[str, Any] | str], *, dry_run: bool = False) -> Imported:
-        """Imports whole chats from lines in the form of `export`: at most 1 MB, 10,000 lines and about 200 chats. Raises
+        """Imports whole chats from lines in the form of `export`: at most 1 MB, 10,000 lines and about 30 chats. Raises
         `Refused`, and stores nothing, if a line has a mistake.
 
         Args:
@@ -365,7 +376,7 @@ class Chat:
         """
         if isinstance(lines, (str, bytes, Mapping)):
             raise TypeError("lines is a list of dictionaries or of their texts, such as text.split('\\n')")
-        keys = {"lines": data_json("an import", list(lines)), "dry_run": as_json(checked_flag(dry_run, "dry_run"))}
+        keys = {"lines": import_json(lines), "dry_run": as_json(checked_flag(dry_run, "dry_run"))}
         command = call_line("import", keys)
         if len(command) > _MAX_IMPORT_BYTES:
             raise ValueError("one call imports at most 1 MB; pass fewer chats, or use `wiber chats import`")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import operator
+from collections.abc import Iterable
+from datetime import date
 from typing import Any
 
 from ..forms.message import JSON_TYPE, encoded, one_topic, required
@@ -59,3 +61,14 @@ def data_json(topic: str, data: Any) -> bytes:
     if kind != JSON_TYPE:
         raise TypeError("a person sends a text or a JSON value, not bytes; store them elsewhere, and send their name")
     return body
+
+
+def import_json(lines: Iterable[object]) -> bytes:
+    def time_text(value: object) -> str:
+        if not isinstance(value, date):
+            raise TypeError(f"a line of an import has only JSON values and times, not {type(value).__name__}")
+        return value.isoformat()
+
+    return json.dumps(
+        list(lines), ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=time_text
+    ).encode()

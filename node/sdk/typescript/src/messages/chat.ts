@@ -329,7 +329,7 @@ export class Chat {
 
   /**
    * Imports whole chats from lines in the form of `export`, as objects or as their texts: at most 1 MB, 10,000 lines and
-   * about 200 chats. Throws `Refused`, and stores nothing, if a line has a mistake. `dryRun` only returns all mistakes.
+   * about 30 chats. Throws `Refused`, and stores nothing, if a line has a mistake. `dryRun` only returns all mistakes.
    */
   async importChats(lines: readonly (object | string)[], options: { dryRun?: boolean } = {}): Promise<Imported> {
     const { dryRun = false, ...others } = anObject(options);
