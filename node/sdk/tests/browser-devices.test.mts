@@ -7,7 +7,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { NotPermitted, Refused } from "wiber";
-import { conversation, type Thread } from "wiber/browser";
+import { conversation, type Row, type Thread } from "wiber/browser";
 import { type Device, eventually, FakeStorage, Site } from "./devices.mjs";
 import { isOlder } from "./support.mjs";
 
@@ -84,9 +84,13 @@ class Tab {
       unsent.filter(({ error }) => !error),
       [],
     );
-    // A blocked person gets no news of the block, and keeps the last marker that they have seen.
-    const isBlockable = (other: string | null) => other === "ada" && this.user === "bob";
-    return { threads, unread, rows: rows.map((row) => (isBlockable(row.with) ? { ...row, read_by_other: 0 } : row)) };
+    return { threads, unread, rows: rows.map((row) => this.#withoutUntold(row)) };
+  }
+
+  /** A blocked person gets no news of the block, and a participant without `prs` none of those who join or leave. */
+  #withoutUntold(row: Row): Row {
+    if (row.with === "ada" && this.user === "bob") return { ...row, read_by_other: 0 };
+    return row.allow?.includes("prs") === false ? { ...row, participants: 0 } : row;
   }
 }
 
@@ -200,7 +204,7 @@ const [first = 1, last = first] = (process.env.WIBER_DEVICE_SEEDS ?? "1").split(
 
 for (let seed = first; seed <= last; seed++) {
   test(`devices end equal to a new one, with the seed ${seed}`, { skip: isOlder }, async (t) => {
-    const site = new Site("reads=1000,conversations=1000");
+    const site = new Site({ limits: "reads=1000,conversations=1000", lowestPort: 6_300 });
     t.after(() => site.end());
     await site.start();
     for (const room of ROOMS) for (const user of PEOPLE) await site.backend.addParticipant(room, user);

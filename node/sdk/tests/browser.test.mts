@@ -33,7 +33,7 @@ test("a conversation's name tells the other person", () => {
 });
 
 describe("the library for pages", { skip: isOlder }, () => {
-  const site = new Site("messages=1000");
+  const site = new Site({ limits: "messages=1000", lowestPort: 6_000 });
   before(() => site.start());
   afterEach(() => site.closeDevices());
   after(() => site.end());
@@ -82,6 +82,8 @@ describe("the library for pages", { skip: isOlder }, () => {
       [ada, bob],
     );
     void thread.remove(2);
+    assert.equal(thread.getSnapshot().row?.last?.text, null);
+    assert.throws(() => thread.send({ file: new Blob([]) }), /not a Blob/);
     assert.deepEqual(texts(thread), [1]);
   });
 
@@ -181,6 +183,48 @@ describe("the library for pages", { skip: isOlder }, () => {
     assert.equal(storage.length, 0);
   });
 
+  test("what is written while nobody is signed in goes to no later user", async () => {
+    const { channel, bob } = await newRoom();
+    let token: string | null = null;
+    const { chat } = site.device(bob, { getToken: () => token });
+    const thread = chat.open(channel);
+    for (const text of ["before the answer", "after it"])
+      await assert.rejects(thread.send(text), { code: "signed_out" });
+    token = site.token(bob);
+    chat.reconnect();
+    await thread.send("by bob");
+    await becomes(() => texts(thread), ["by bob"]);
+  });
+
+  test("the changes of a chat keep their order, and a hidden chat still has its row", async () => {
+    const { channel, ada } = await newRoom();
+    await site.backend.setRoomData(channel, "Title");
+    const device = site.device(ada);
+    const thread = await device.open(channel);
+    await Promise.all([
+      thread.send("a"),
+      thread.send("b"),
+      thread.send("c"),
+      device.chat.set(channel, { hidden: true }),
+    ]);
+    await Promise.all([thread.edit(1, "x"), thread.edit(1, "y"), thread.remove(1)]);
+    const fresh = site.device(ada);
+    const hidden = await fresh.open(channel, { around: -1 });
+    await becomes(() => [hidden.getSnapshot().row?.data, texts(hidden)], ["Title", ["b", "c"]]);
+    assert.deepEqual(fresh.chat.list.getSnapshot().rows, []);
+    await Promise.all([thread.send("so"), thread.send("bye"), device.chat.leave(channel)]);
+  });
+
+  test("on a slow link, a page gets smaller, and the record of a message confirms it", async () => {
+    const { channel, ada } = await newRoom(60);
+    const device = site.device(ada, { timeout: 1_000 });
+    device.isLate = (frame) => frame.length > 3_000 || frame.includes('"duplicate"');
+    const thread = await device.open(channel);
+    assert(texts(thread).length < 50 && thread.getSnapshot().hasOlder);
+    await Promise.all([thread.send("large"), thread.send("small")]);
+    assert.deepEqual(texts(thread).slice(-3), [60, "large", "small"]);
+  });
+
   test("a storage that is full or damaged stops no message", async (t) => {
     const warn = t.mock.method(console, "warn", () => undefined);
     const { channel, ada } = await newRoom();
@@ -233,6 +277,8 @@ describe("the library for pages", { skip: isOlder }, () => {
     await site.backend.edit(channel, 161, "edited");
     device.mend();
     await becomes(() => texts(thread), ["edited", ...range(162, 1_160)]);
+    await thread.jumpTo(5);
+    assert(texts(thread).includes(5));
     await thread.send("back at the end");
     await becomes(() => [texts(thread).at(-1), thread.getSnapshot().hasNewer], ["back at the end", false]);
   });
@@ -253,6 +299,8 @@ describe("the library for pages", { skip: isOlder }, () => {
     const thread = await site.device(ada).open(channel);
     for (const _ of range(1, 20)) await site.backend.send(channel, bob, "x".repeat(1_000_000));
     await becomes(() => thread.getSnapshot().messages.map(({ offset }) => offset), range(13, 20));
+    await site.wiber("topics", "set", channel, "--max-records=7");
+    await becomes(() => thread.getSnapshot().messages.length, 7);
   });
 
   test("a participant with few rights still gets what they may see, and a bad name only closes its thread", async () => {
@@ -272,8 +320,8 @@ describe("the library for pages", { skip: isOlder }, () => {
   });
 
   test("a long list loads in parts, and its badge counts all of it", async () => {
-    for (const part of range(0, 5)) {
-      const lines = range(part * 180, part * 180 + 179).flatMap((number) => {
+    for (const part of range(0, 35)) {
+      const lines = range(part * 30, part * 30 + 29).flatMap((number) => {
         const channel = conversation("many", `n${number}`);
         const unread = number === 0 ? [{ type: "participant", channel, user: "many", read: 0 }] : [];
         return [

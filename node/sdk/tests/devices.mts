@@ -2,8 +2,9 @@
 
 import assert from "node:assert/strict";
 import { type ChildProcess, execFile, spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -33,13 +34,22 @@ const CALLS = [
   "participants",
 ] as const;
 
-async function freePort(): Promise<number> {
+/** The app port has the place of the first node's NATS port. */
+const APP_PORT_OFFSET = 1_200;
+
+async function isFree(port: number): Promise<boolean> {
+  const server = createServer().listen(port, "127.0.0.1");
+  const [outcome] = await Promise.allSettled([once(server, "listening")]);
+  await new Promise((resolve) => server.close(resolve));
+  return outcome.status === "fulfilled";
+}
+
+/** Returns the first node's port. */
+async function freePorts(lowest: number): Promise<number> {
   for (;;) {
-    const port = 31_000 + Math.floor(Math.random() * 1_000);
-    const server = createServer().listen(port, "127.0.0.1");
-    const [outcome] = await Promise.allSettled([once(server, "listening")]);
-    await new Promise((resolve) => server.close(resolve));
-    if (outcome.status === "fulfilled") return port;
+    const first = lowest + 3 * randomInt(32);
+    const ports = [0, 100, 200, 1_000, APP_PORT_OFFSET].flatMap((gap) => [0, 1, 2].map((at) => first + gap + at));
+    if ((await Promise.all(ports.map(isFree))).every(Boolean)) return first;
   }
 }
 
@@ -50,16 +60,23 @@ export class Site {
   port = 0;
   output = "";
   #dashboard = "";
+  readonly #lowestPort: number;
   #up: ChildProcess | undefined;
   readonly #limits: string;
   readonly #devices = new Set<Device>();
 
-  constructor(limits: string) {
+  /** Test files run at the same time, so each needs its own `lowestPort`. */
+  constructor({ limits, lowestPort }: { limits: string; lowestPort: 6_000 | 6_300 }) {
+    this.#lowestPort = lowestPort;
     this.#limits = limits;
   }
 
   async start(): Promise<void> {
-    this.port ||= await freePort();
+    const first = this.port ? this.port - APP_PORT_OFFSET : await freePorts(this.#lowestPort);
+    const nodes = [0, 1, 2].map((at) => ({ id: `n${at + 1}`, host: "127.0.0.1", port: first + at }));
+    this.port = first + APP_PORT_OFFSET;
+    mkdirSync(join(this.folder, "config"), { recursive: true });
+    writeFileSync(join(this.folder, "config/cluster.yaml"), `nodes: ${JSON.stringify(nodes)}\n`);
     const words = ["up", "--no-open", "--bind=127.0.0.1", `--app-port=${this.port}`, "--app-reports=reports"];
     const up = spawn("wiber", words, {
       cwd: this.folder,
@@ -139,6 +156,8 @@ export class Device {
   readonly sent: string[] = [];
   /** While this is true, commands reach the gateway, and nothing comes back. */
   isDeaf = false;
+  /** Chooses answers that never arrive. */
+  isLate = (_answer: string) => false;
   #isOnline: boolean;
   readonly #sockets = new Set<WebSocket>();
 
@@ -159,7 +178,9 @@ export class Device {
       }
 
       override emit(event: string | symbol, ...details: unknown[]): boolean {
-        return (event === "message" && device.isDeaf) || super.emit(event, ...details);
+        if (event !== "message") return super.emit(event, ...details);
+        const answers = `${details[0]}`.split("\n").filter((answer) => !device.isDeaf && !device.isLate(answer));
+        return answers.length === 0 || super.emit(event, answers.join("\n"), false);
       }
     }
     this.chat = connect({ url, websocket: Breakable, minReconnectDelay: 20, maxReconnectDelay: 200, ...options });

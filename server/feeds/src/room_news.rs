@@ -29,7 +29,7 @@ const SMALL_ROOM: u64 = 100;
 pub struct RoomNews {
     pub news: News,
     pub is_quiet: bool,
-    /// Whether the news of a message also stand for those that the room has lost records.
+    /// Whether the room has lost records. Only news of a message or a change tell that.
     pub has_shrunk: bool,
     /// The room's row in the user's list.
     pub row: Option<Conversation>,
@@ -255,8 +255,8 @@ impl RoomRows {
         self.count(page, &shrunk);
         let all_shrunk = shrunk.clone();
         let mut tell = |person: &str, mut news: RoomNews| {
-            news.has_shrunk =
-                news.news.kind == NewsKind::Message && all_shrunk.contains_key(&*news.news.channel);
+            news.has_shrunk = matches!(news.news.kind, NewsKind::Message | NewsKind::Changed)
+                && all_shrunk.contains_key(&*news.news.channel);
             if let Some(row) = &mut news.row {
                 self.label(page, person, row);
             }

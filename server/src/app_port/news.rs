@@ -152,7 +152,8 @@ pub(super) fn tell_of_conversations(page: &Changes, mut tell: impl FnMut(&str, &
     let personal = |user: &str, news: &News, is_quiet| PersonalNews {
         news: news.clone(),
         is_quiet,
-        has_shrunk: news.kind == NewsKind::Message && shrunk.contains(&news.channel),
+        has_shrunk: matches!(news.kind, NewsKind::Message | NewsKind::Changed)
+            && shrunk.contains(&news.channel),
         row: summary(&news.channel).and_then(|summary| summary.for_person(user)),
     };
     // A message, a purge and a deletion bring the new row, too.

@@ -99,6 +99,9 @@ impl Calls {
             Request::Rows { person, after } => {
                 Response::Rows(Box::pin(self.personal_rows(&person, after.as_deref(), cost)).await?)
             }
+            Request::Row { person, channel } => {
+                Reply::List(Box::pin(self.row(&person, &channel, cost)).await?).into()
+            }
             Request::Report(report) => Response::Reported(Box::pin(self.report(&report, cost)).await?),
             Request::Recognise(request) => Response::Stored(Box::pin(self.recognise(*request, cost)).await?),
             Request::AnnounceEvents { queue, limit } => {

@@ -82,6 +82,11 @@ pub enum Request {
     },
     Import(Vec<Step>),
     ImportLines(ImportLines),
+    /// Returns a list with only the person's row for `channel`, also if it is hidden.
+    Row {
+        person: String,
+        channel: String,
+    },
 }
 
 /// Changes the settings of `caller` for one conversation or room.
@@ -298,6 +303,7 @@ impl Request {
                 steps.iter().try_for_each(|step| step.kind.check())
             }
             Self::ImportLines(import) => import.check(),
+            Self::Row { person, channel } => check_person(person).and(check_topic(channel)),
             Self::Delete(deletion) => {
                 check_topic(&deletion.topic)?;
                 (deletion.caller.as_ref()).map_or(Ok(()), |caller| check_person(&caller.person))
@@ -322,6 +328,7 @@ impl Request {
             | Self::Blocks { .. }
             | Self::UnreadTotal(_)
             | Self::Rows { .. }
+            | Self::Row { .. }
             | Self::Recognise(_)
             | Self::AnnounceEvents { .. }
             | Self::Export { .. } => false,

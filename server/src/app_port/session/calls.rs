@@ -77,6 +77,11 @@ struct ListResult<'a> {
 }
 
 #[derive(Serialize)]
+struct RowResult<'a> {
+    conversation: Option<Row<'a>>,
+}
+
+#[derive(Serialize)]
 struct HistoryResult {
     publications: Vec<Publication>,
     offset: u64,
@@ -101,7 +106,7 @@ struct ParticipantsCall {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct LeaveCall {
+struct ChannelCall {
     channel: String,
 }
 
@@ -164,6 +169,14 @@ impl Session {
                 };
                 return Ok(serde_json::to_vec(&result).expect("rows have only strings and numbers"));
             }
+            "conversation" => {
+                let row = store
+                    .conversation(user, arguments::<ChannelCall>(call)?.channel)
+                    .await?;
+                let conversation = row.as_ref().and_then(|row| Row::for_user(row, user));
+                return Ok(serde_json::to_vec(&RowResult { conversation })
+                    .expect("rows have only strings and numbers"));
+            }
             "typing" => {
                 let TypingCall { channel, data } = arguments(call)?;
                 let data = data.unwrap_or(json!({})).to_string();
@@ -179,7 +192,7 @@ impl Session {
             method if GUARDED_CALLS.contains(&method) => Box::pin(self.guarded_call(user, call)).await?,
             _ => {
                 return Err(Refusal::not_available(
-                    "the calls are send, edit, react, read, conversations, messages, history, typing, participants, set, leave, block, unblock, blocks, report and delete",
+                    "the calls are send, edit, react, read, conversations, conversation, messages, history, typing, participants, set, leave, block, unblock, blocks, report and delete",
                 ));
             }
         };
@@ -228,7 +241,7 @@ impl Session {
                         .await?
                 ));
             }
-            "leave" => store.leave(user, arguments::<LeaveCall>(call)?.channel).await?,
+            "leave" => store.leave(user, arguments::<ChannelCall>(call)?.channel).await?,
             "delete" => {
                 let DeleteCall {
                     channel,

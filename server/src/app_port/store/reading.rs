@@ -6,7 +6,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep_until, timeout},
 };
-use wiber_client::{ConversationQuery, RecordLine, Subscribe, SubscribeStart};
+use wiber_client::{Conversation, ConversationQuery, RecordLine, Subscribe, SubscribeStart};
 use wiber_feeds::Reader;
 use wiber_protocol::chat::{
     calls::{Call, Caller, Epoch, HistoryPage, ListPage, Opened, Position, Reply, Start},
@@ -183,6 +183,22 @@ impl Store {
             Reply::list,
         )
         .await
+    }
+
+    /// Returns one row of the user's list, also a hidden one.
+    pub(crate) async fn conversation(
+        &self,
+        user: &User,
+        channel: String,
+    ) -> Result<Option<Conversation>, Refusal> {
+        user.try_consume(RefusingRateLimit::Reads)?;
+        let person = caller(user, Right::Subscribe, &channel)?.person;
+        let request = Request::Row { person, channel };
+        request.check()?;
+        let mut page = self
+            .request_page(user, request, |response| response.reply()?.list())
+            .await?;
+        Ok(page.rows.pop())
     }
 
     pub(crate) async fn messages(

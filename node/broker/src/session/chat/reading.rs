@@ -202,6 +202,22 @@ impl Calls {
         })
     }
 
+    pub(super) async fn row(
+        &self,
+        person: &str,
+        channel: &str,
+        cost: &mut u64,
+    ) -> Result<ListPage, CallError> {
+        self.session.check_reader(channel)?;
+        let replica = self.session.strong_replica().await?;
+        let _turn = self.turn_to_read(&self.page_turns).await?;
+        Ok(ListPage {
+            rows: rows_of(&replica, person, &[channel.into()], cost).await?,
+            next_after: None,
+            unread_total: 0,
+        })
+    }
+
     pub(super) async fn unread_total(&self, person: &str, cost: &mut u64) -> Result<u64, CallError> {
         // With fewer rights, the total would silently lack chats.
         self.session.rights.check_follow(">")?;

@@ -98,6 +98,7 @@ impl Wire for Request {
             Self::Export { person, after } => put!(out, 29_u8, *person, *after),
             Self::Import(steps) => put!(out, 30_u8, *steps),
             Self::ImportLines(import) => put!(out, 31_u8, *import),
+            Self::Row { person, channel } => put!(out, 32_u8, *person, *channel),
         }
     }
 
@@ -142,6 +143,10 @@ impl Wire for Request {
             }),
             30 => reader.get(what).map(Self::Import),
             31 => reader.get(what).map(Self::ImportLines),
+            32 => Ok(Self::Row {
+                person: reader.get(what)?,
+                channel: reader.get(what)?,
+            }),
             other => Err(DecodeError::unknown(what, other)),
         }
     }

@@ -17,10 +17,10 @@ export function Scroller({ thread, children }: { thread: OpenThread; children: R
     const pane = scroller.current as HTMLElement;
     const isAtEnd = !hasNewer && pane.scrollHeight - pane.scrollTop - pane.clientHeight < END_PIXELS;
     const element = [...pane.querySelectorAll<HTMLElement>("#messages li")].find(
-      (item) => item.offsetTop >= pane.scrollTop,
+      (item) => item.offsetTop + item.offsetHeight > pane.scrollTop,
     );
     place.current = element && !isAtEnd ? { element, top: element.offsetTop } : undefined;
-    if (isAtEnd && !document.hidden) markRead();
+    if (isAtEnd) markRead();
   }
 
   function restorePlace() {
@@ -37,10 +37,8 @@ export function Scroller({ thread, children }: { thread: OpenThread; children: R
   });
 
   useEffect(() => {
-    const listening = new AbortController();
-    document.addEventListener("visibilitychange", notePlace, listening);
-    addEventListener("resize", restorePlace, listening); // a phone's keyboard has opened
-    return () => listening.abort();
+    addEventListener("resize", restorePlace); // a phone's keyboard has opened
+    return () => removeEventListener("resize", restorePlace);
   });
 
   return (

@@ -25,6 +25,7 @@ const gateway = location.protocol === "https:" ? `wss://${location.host}` : `ws:
 
 export const chat = connect({
   url: `${gateway}/connection/websocket`,
+  user: me || undefined,
   getToken: async () => (me ? (await post("token", {}))?.token : undefined),
 });
 

@@ -1,6 +1,7 @@
 /** The changes that a user makes, and how they show before the cluster has them. Each has the same effect if applied twice. */
 
 import type { Problem } from "./errors.mjs";
+import { textOf } from "./json.mjs";
 import { withEdit, withReaction } from "./timeline.mjs";
 import type { Message, Row, Unsent } from "./types.mjs";
 import type { Calls } from "./wire.mjs";
@@ -60,6 +61,14 @@ export function changedRow(row: Row | undefined, change: Change): Row | undefine
       const { offset } = change.args;
       const hasReadAll = offset >= (row.last?.offset ?? row.offset);
       return offset > row.read ? { ...row, read: offset, unread: hasReadAll ? 0 : row.unread } : row;
+    }
+    case "edit":
+    case "delete": {
+      if (row.last?.offset !== change.args.offset || (change.storedAt ?? Infinity) <= row.offset) return row;
+      const { offset, user, time } = row.last;
+      if (change.method === "delete") return { ...row, last: { offset, user, time, text: null } };
+      const { data } = change.args;
+      return { ...row, last: { offset, user, time, text: textOf(data), data, edited: change.time } };
     }
     case "set":
       return withSettings(row, change.args);

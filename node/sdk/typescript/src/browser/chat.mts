@@ -2,11 +2,12 @@
 
 import { conversation } from "../forms/conversation.js";
 import type { Request } from "./change.mjs";
-import { optional } from "./errors.mjs";
+import { ChatError, optional } from "./errors.mjs";
 import type { Feed } from "./feed.mjs";
 import { Hub } from "./hub.mjs";
 import { copyOf } from "./json.mjs";
 import { Outbox } from "./outbox.mjs";
+import { page } from "./page.mjs";
 import { EMPTY_LIST, Rows } from "./rows.mjs";
 import { defaultStorage, Saved } from "./saved.mjs";
 import { CONNECTING, Socket } from "./socket.mjs";
@@ -15,9 +16,6 @@ import type { Chat, ConnectOptions } from "./types.mjs";
 import type { News } from "./wire.mjs";
 
 const PAGE_NAMES = 1_000;
-
-/** A page's global object. In Node, it has no events. */
-const page = globalThis as Partial<Pick<EventTarget, "addEventListener" | "removeEventListener">>;
 
 function followNews({ socket, rows, feeds }: Parts, user: string): void {
   const subscription = socket.client
@@ -53,7 +51,8 @@ export function connect({ storage, user, ...options }: ConnectOptions): Chat {
   const hub = new Hub();
   const socket = new Socket(hub, options);
   const outbox = new Outbox(hub, socket);
-  const rows = new Rows(hub, socket, outbox);
+  const feeds = new Map<string, Feed>();
+  const rows = new Rows(hub, socket, outbox, feeds);
   const onStorage = (event: object) => outbox.storageChanged((event as { key: string | null }).key);
 
   let hasStarted = false;
@@ -64,12 +63,14 @@ export function connect({ storage, user, ...options }: ConnectOptions): Chat {
     page.addEventListener?.("storage", onStorage);
     if (user !== undefined) socket.setUser(user);
   };
-  const parts: Parts = { hub, socket, outbox, rows, feeds: new Map<string, Feed>(), use };
+  const parts: Parts = { hub, socket, outbox, rows, feeds, use };
   socket.onUser = (name) => {
     const chosen = storage === undefined ? defaultStorage() : storage;
     if (chosen) outbox.attach(new Saved(chosen, name));
     followNews(parts, name);
   };
+
+  socket.onNobody = () => outbox.dropAll(new ChatError("signed_out", "nobody is signed in"));
 
   const add = (request: Request) => {
     use();
@@ -79,7 +80,7 @@ export function connect({ storage, user, ...options }: ConnectOptions): Chat {
     const me = socket.status.user;
     return add({ channel: me ? conversation(me, other) : "", method, args: { user: other } });
   };
-  if ("window" in globalThis || options.websocket) use();
+  if (page.window || options.websocket) use();
   return {
     connection: hub.store(CONNECTING, () => ({ ...socket.status }), use),
     list: { ...hub.store(EMPTY_LIST, () => rows.snapshot(), use), more: () => optional(rows.more()) },

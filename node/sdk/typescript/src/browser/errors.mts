@@ -68,3 +68,9 @@ export function optional<Result>(promise: Promise<Result>): Promise<Result> {
   promise.catch(() => undefined);
   return promise;
 }
+
+/** For the details of a thread, which it lacks if the user may not see them, or if a room has too many people. */
+export function tolerate(cause: unknown): undefined {
+  const error = errorOf(cause);
+  if (!["denied", "limit", "invalid", "closed"].includes(error.code)) console.warn("wiber:", error);
+}

@@ -4,6 +4,7 @@ import type { SubscribedContext, Subscription } from "centrifuge";
 import { type Problem, problemOf } from "./errors.mjs";
 import type { Hub } from "./hub.mjs";
 import { byteLength } from "./json.mjs";
+import type { Outbox } from "./outbox.mjs";
 import { People } from "./people.mjs";
 import type { Socket } from "./socket.mjs";
 import type { News, Publication } from "./wire.mjs";
@@ -36,9 +37,11 @@ export class Feed {
   #mayHaveRights = false;
   readonly #hub: Hub;
   readonly #socket: Socket;
+  readonly #outbox: Outbox;
   readonly #channel: string;
 
-  constructor(hub: Hub, socket: Socket, channel: string) {
+  constructor({ hub, socket, outbox }: { hub: Hub; socket: Socket; outbox: Outbox }, channel: string) {
+    this.#outbox = outbox;
     this.#hub = hub;
     this.#socket = socket;
     this.#channel = channel;
@@ -61,8 +64,7 @@ export class Feed {
     const { type, user } = news;
     if (type === "blocked" || type === "unblocked") this.isBlocked = type === "blocked";
     if (type === "joined" && user === this.#socket.status.user) this.catchUp();
-    else if (type === "changed" || type === "deleted" || news.shrunk)
-      this.#refresh(type === "deleted" ? "gap" : undefined);
+    else if (type === "deleted" || news.shrunk) this.#refresh(type === "deleted" ? "gap" : undefined);
     this.people.hear(news);
   }
 
@@ -92,11 +94,12 @@ export class Feed {
       this.denial = { code: "invalid", message: "this is not the name of a conversation or a room" };
       return;
     }
+    const since = this.epoch === undefined || this.denial ? undefined : { epoch: this.epoch, offset: this.#end };
     this.close();
     this.#hasPresence = withPresence;
     this.#mayHaveRights &&= !withPresence;
     this.#subscription = this.#socket.client
-      .newSubscription(channel, { joinLeave: withPresence, maxResubscribeDelay: 5_000 })
+      .newSubscription(channel, { since, joinLeave: withPresence, maxResubscribeDelay: 5_000 })
       .on("subscribed", (context) => this.#subscribed(context))
       .on("subscribing", () => this.people.forgetPresence())
       .on("unsubscribed", ({ code, reason }) => this.#refused(code, reason))
@@ -126,6 +129,7 @@ export class Feed {
     if (record.offset) {
       this.#end = record.offset;
       for (const follower of this.followers) follower.receive(record);
+      this.#outbox.recordArrived(this.#channel, record);
     }
     this.#hub.changed();
   }

@@ -19,8 +19,12 @@ export function compareBytes(one: string, other: string): number {
 
 /** Returns a copy, which the caller's later changes leave alone. */
 export function copyOf<Value>(data: Value): Value {
-  const json = JSON.stringify(data);
-  if (json === undefined) throw new TypeError("a message is a text or a JSON value");
+  const json = JSON.stringify(data, (_, value) => {
+    const kind = Object.prototype.toString.call(value).slice(8, -1);
+    if (typeof value !== "object" || ["Object", "Array", "Null"].includes(kind)) return value;
+    throw new TypeError(`expected a text or a JSON value, not a ${kind}; upload a file, and send its name`);
+  });
+  if (json === undefined) throw new TypeError("expected a text or a JSON value");
   return JSON.parse(json);
 }
 

@@ -11,13 +11,14 @@ import { ChatError, errorOf, optional, type Problem, problemOf } from "./errors.
 import type { Hub } from "./hub.mjs";
 import type { Saved } from "./saved.mjs";
 import type { Attempts, Socket } from "./socket.mjs";
-import type { Position } from "./wire.mjs";
+import type { Position, Publication } from "./wire.mjs";
 
 const MAX_CHANGES = 2_000;
 const MAX_CHARACTERS = 8 << 20;
-/** A confirmed change shows for at most this long, while its record or its news is on the way. */
-const LINGER_MS = 2_000;
-/** The tab that has written a message gets this long to send it. */
+/** A confirmed change shows for at most this long, while its news or its record is on the way. */
+const AWAIT_NEWS_MS = 2_000;
+const AWAIT_RECORD_MS = 30_000;
+/** An idle tab leaves another tab's message alone for this long. */
 const TAKE_OVER_MS = 2_000;
 
 interface Entry {
@@ -29,7 +30,8 @@ interface Entry {
 
 export const newId = () => crypto.getRandomValues(new Uint32Array(3)).join("-");
 
-/** The changes of one lane leave in order. A message that must wait holds up no other chat, and no block or deletion. */
+/** The changes of one lane leave in order. So do all changes of a chat, but one that the cluster lets wait holds up
+ * only its lane, and so no block or deletion. */
 const laneOf = ({ method, channel }: Request) => `${method === "unblock" ? "block" : method} ${channel}`;
 
 export class Outbox {
@@ -68,7 +70,7 @@ export class Outbox {
     const prefix = this.#saved?.prefix;
     if (!prefix || key?.startsWith(prefix) === false) return;
     if (key) this.#readSaved(key.slice(prefix.length));
-    else this.#readStorage();
+    else this.dropAll(new ChatError("closed", "the storage was cleared"), (entry) => entry.isSaved);
     this.#hub.after(TAKE_OVER_MS, () => this.#pump());
   }
 
@@ -109,6 +111,19 @@ export class Outbox {
     if (entry) this.#remove(entry, new ChatError("closed", "the message was discarded"));
   }
 
+  dropAll(error: ChatError, isMeant: (entry: { isSaved: boolean }) => boolean = () => true): void {
+    for (const entry of this.#entries.values()) if (isMeant(entry)) this.#takeBack(entry, error);
+  }
+
+  /** A message's record confirms it, too. On a slow link, its answer can come too late. */
+  recordArrived(channel: string, { offset = 0, info, tags }: Publication): void {
+    const entry = info?.user === this.#socket.status.user ? this.#entries.get(tags?.id ?? "") : undefined;
+    if (entry?.change.method === "send" && entry.change.channel === channel) this.#confirm(entry, offset);
+    for (const change of this.#done) {
+      if (change.channel === channel && (change.storedAt ?? Infinity) < offset) this.#done.delete(change);
+    }
+  }
+
   /** News have brought the row, so confirmed changes need no longer be applied to it. */
   rowArrived(channel: string): void {
     for (const change of this.#done) {
@@ -123,9 +138,12 @@ export class Outbox {
 
   #roomError(added: Entry): ChatError | undefined {
     if (this.#hub.isClosed) return new ChatError("closed", "the chat is closed");
+    const { state, user } = this.#socket.status;
+    if (state === "disconnected" && user === undefined) return new ChatError("signed_out", "nobody is signed in");
     let size = added.size;
     for (const entry of this.#entries.values()) size += entry.size;
     if (this.#entries.size < MAX_CHANGES && size <= MAX_CHARACTERS) return undefined;
+    if (added.size > MAX_CHARACTERS) return new ChatError("limit", "the message is too large");
     return new ChatError("limit", "the outbox is full: wait until it is sent, or discard messages");
   }
 
@@ -179,9 +197,14 @@ export class Outbox {
   #pump(): void {
     this.#hub.changed();
     if (this.#hub.isClosed) return;
+    const held = new Set<string>();
     for (const change of this.changes) {
       const entry = this.#entries.get(change.id);
-      if (entry?.change === change && !change.error && !this.#running.has(laneOf(change))) void this.#run(entry);
+      if (entry?.change !== change || change.error) continue;
+      const lane = laneOf(change);
+      const isBehind = this.#running.has(lane) && this.#running.get(lane) !== change;
+      if (!this.#running.has(lane) && !held.has(change.channel)) void this.#run(entry);
+      if (!change.waiting && !isBehind) held.add(change.channel);
     }
   }
 
@@ -199,7 +222,7 @@ export class Outbox {
     };
     const failed = (problem: Problem) => {
       change.waiting = problem.code === "busy" ? problem : undefined;
-      this.#hub.changed();
+      this.#pump();
     };
     try {
       const offset = await this.#call(change, { before, failed });
@@ -220,9 +243,10 @@ export class Outbox {
 
   #confirm(entry: Entry, offset: number | null | undefined): void {
     const done = { ...entry.change, isDone: true, waiting: undefined, storedAt: offset === null ? 0 : offset };
+    if (!this.#isOpen(entry)) return;
     this.#remove(entry);
     this.#done.add(done);
-    this.#hub.after(LINGER_MS, () => {
+    this.#hub.after(offset ? AWAIT_RECORD_MS : AWAIT_NEWS_MS, () => {
       if (this.#done.delete(done)) this.#hub.changed();
     });
   }

@@ -13,6 +13,12 @@ const MAX_PAGE_MESSAGES = 300;
 const QUIET_OFFSETS = 50;
 const RELOAD_PAUSE_MS = 500;
 
+/** An offset can come from a page's address. */
+function offsetOf(given: unknown): number | undefined {
+  const offset = Number(given);
+  return Number.isSafeInteger(offset) && offset > 0 ? offset : undefined;
+}
+
 export class Pages implements Follower {
   timeline = new Timeline();
   quiet = new Timeline("quiet");
@@ -43,7 +49,7 @@ export class Pages implements Follower {
     this.#socket = parts.socket;
     this.#feed = parts.feed;
     this.#channel = channel;
-    this.#around = options.around;
+    this.#around = offsetOf(options.around);
     this.#wantsQuiet = options.quiet === true;
     this.#reloadSoon = parts.hub.throttled(RELOAD_PAUSE_MS, () => this.#queueReload());
   }
@@ -69,6 +75,7 @@ export class Pages implements Follower {
     this.timeline = new Timeline();
     this.quiet = new Timeline("quiet");
     this.isLoaded = false;
+    this.error = undefined;
     this.marked = 0;
   }
 
@@ -81,11 +88,15 @@ export class Pages implements Follower {
     });
   }
 
-  newest(): Promise<void> {
-    this.#around = undefined;
-    this.timeline.isLookingBack = false;
+  /** Without an offset, jumps to the newest messages. */
+  jumpTo(offset?: number): Promise<void> {
+    const around = offsetOf(offset);
+    this.#around = around;
+    this.timeline.isLookingBack = around !== undefined;
     return this.#inTurn(async () => {
-      if (this.timeline.hasNewer) await this.#replace({}, []);
+      const { from, to, hasNewer } = this.timeline;
+      const isElsewhere = around === undefined ? hasNewer : around < from || around > to;
+      if (this.isLoaded ? isElsewhere : this.error) await this.#replace({ around }, []);
     });
   }
 
@@ -104,7 +115,6 @@ export class Pages implements Follower {
       const error = errorOf(cause);
       if (error.code === "closed") return;
       this.error = problemOf(error);
-      this.isLoaded = true;
       throw error;
     });
     const end = () => this.#hub.changed();
@@ -122,8 +132,10 @@ export class Pages implements Follower {
       check();
       this.#heard = [];
     };
-    const failed = () => {
+    const failed = ({ code }: Problem) => {
       this.#heard = undefined;
+      // The link may be too slow for the whole page.
+      if (code === "offline") args.limit = Math.ceil(args.limit / 4);
     };
     const answer = await this.#socket.call(method, args, { before, failed }).catch((cause) => {
       check();
@@ -177,12 +189,11 @@ export class Pages implements Follower {
       this.#next = next;
       // A reader who is at the oldest message must keep it, although newer ones have come.
       const most = this.timeline.isLookingBack ? shown.length + MAX_PAGE_MESSAGES : shown.length;
-      for (let count = page.messages.length; next.hasOlder && next.from > oldest && count < most; ) {
-        const limit = limitFor(shown.length - count);
-        await this.#extend(next, "older", limit);
-        count = Math.max(count + PAGE_MESSAGES, next.messages.length);
+      for (let count = 0; next.hasOlder && next.from > oldest && next.messages.length > count; ) {
+        count = next.messages.length;
+        if (count < most) await this.#extend(next, "older", limitFor(shown.length - count));
       }
-      next.isLookingBack = this.timeline.isLookingBack || "around" in window;
+      next.isLookingBack = this.timeline.isLookingBack || window.around !== undefined;
       this.timeline = next;
       this.#hasHistory = true;
     } catch (cause) {

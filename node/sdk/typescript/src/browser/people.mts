@@ -1,7 +1,7 @@
 /** Who is in one chat: who types, who has it open, and how far the participants of a room have read. */
 
 import { peopleOf } from "../forms/conversation.js";
-import { errorOf } from "./errors.mjs";
+import { tolerate } from "./errors.mjs";
 import type { Hub } from "./hub.mjs";
 import type { Socket } from "./socket.mjs";
 import type { Participant, Row } from "./types.mjs";
@@ -11,12 +11,6 @@ const TYPING_EVERY_MS = 2_000;
 const TYPING_SHOWN_MS = 3_500;
 /** A larger room has no news of its participants. */
 const MAX_PARTICIPANTS = 100;
-
-/** These details are missing if the user may not see them, or if a room has too many people. */
-function tolerate(cause: unknown): undefined {
-  const error = errorOf(cause);
-  if (!["denied", "limit", "invalid", "closed"].includes(error.code)) console.warn("wiber:", error);
-}
 
 export class People {
   /** For each user who types, the function that cancels the end of that. */
@@ -50,7 +44,7 @@ export class People {
   }
 
   participants(row: Row | undefined): Participant[] {
-    const markers = new Map(this.#markers);
+    const markers = new Map((row?.participants ?? 0) > MAX_PARTICIPANTS ? [] : this.#markers);
     const me = this.#socket.status.user ?? "";
     if (typeof row?.with === "string") markers.set(row.with, row.read_by_other ?? 0).set(me, row.read);
     return Array.from(markers, ([user, read]) => ({ user, read })).sort((one, other) =>

@@ -1,7 +1,7 @@
 /** The user's conversations and rooms. They are loaded once for each connection, and news keep them current. */
 
 import { type Change, changedRow, type Send, unsentOf } from "./change.mjs";
-import { optional, type Problem, problemOf } from "./errors.mjs";
+import { optional, type Problem, problemOf, tolerate } from "./errors.mjs";
 import type { Hub } from "./hub.mjs";
 import type { Outbox } from "./outbox.mjs";
 import type { Socket } from "./socket.mjs";
@@ -29,6 +29,9 @@ export class Rows {
   #rows = new Map<string, Row>();
   /** What news have told since the running load began. It replaces that load's rows, because later changes bring more news. */
   #fresh: Map<string, Row | undefined> | undefined;
+  /** The single rows that have been asked for, and that no news have brought meanwhile. */
+  readonly #asked = new Map<string, object>();
+  readonly #open: ReadonlyMap<string, unknown>;
   #loading = Promise.resolve();
   #pages = PAGES_AT_ONCE;
   #isLoaded = false;
@@ -41,7 +44,9 @@ export class Rows {
   readonly #reloadSoon: () => void;
   readonly #countSoon: () => void;
 
-  constructor(hub: Hub, socket: Socket, outbox: Outbox) {
+  /** `open` has the channels of the open threads. */
+  constructor(hub: Hub, socket: Socket, outbox: Outbox, open: ReadonlyMap<string, unknown>) {
+    this.#open = open;
     this.#hub = hub;
     this.#socket = socket;
     this.#outbox = outbox;
@@ -77,6 +82,7 @@ export class Rows {
   hear({ type, channel, conversation }: News): void {
     if (conversation || type === "left" || type === "deleted") {
       this.#fresh?.set(channel, conversation);
+      this.#asked.delete(channel);
       if (conversation) this.#rows.set(channel, conversation);
       else this.#rows.delete(channel);
       this.#outbox.rowArrived(channel);
@@ -84,6 +90,22 @@ export class Rows {
     // News also lack their row if a node could not read it.
     if (!conversation) this.#reloadSoon();
     if (this.#hasMore) this.#countSoon();
+    this.#hub.changed();
+  }
+
+  /** An open thread needs its row, also a hidden one or one beyond the loaded pages. */
+  need(channel: string): void {
+    if (this.#isLoaded && !this.#rows.has(channel)) void this.#loadRow(channel);
+  }
+
+  async #loadRow(channel: string): Promise<void> {
+    const turn = {};
+    this.#asked.set(channel, turn);
+    const answer = await this.#socket.call("conversation", { channel }).catch(tolerate);
+    if (this.#asked.get(channel) !== turn) return;
+    this.#asked.delete(channel);
+    if (answer?.conversation) this.#rows.set(channel, answer.conversation);
+    else this.#rows.delete(channel);
     this.#hub.changed();
   }
 
@@ -139,6 +161,13 @@ export class Rows {
     this.#fresh = undefined;
     this.#isLoaded = true;
     this.#error = undefined;
+    this.#asked.clear();
+    for (const channel of this.#open.keys()) {
+      if (rows.has(channel)) continue;
+      const earlier = this.#rows.get(channel);
+      if (earlier && (earlier.hidden || after)) rows.set(channel, earlier);
+      void this.#loadRow(channel);
+    }
     this.#show(rows, after);
     if (after && fresh.size > 0) this.#countSoon();
   }

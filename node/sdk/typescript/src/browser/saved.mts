@@ -1,6 +1,7 @@
 /** One user's unsent messages in the storage. Each has its own key, so two tabs never overwrite each other's. */
 
 import type { Send } from "./change.mjs";
+import { page } from "./page.mjs";
 import type { MessageStorage } from "./types.mjs";
 
 /** A browser can lack the storage, forbid it, or have it full. The messages then stay in memory. */
@@ -11,7 +12,7 @@ function warn(cause: unknown): undefined {
 /** In Node, `localStorage` would be shared by all users of a server. */
 export function defaultStorage(): MessageStorage | undefined {
   try {
-    return "window" in globalThis ? (globalThis as { localStorage?: MessageStorage }).localStorage : undefined;
+    return page.window ? page.localStorage : undefined;
   } catch (cause) {
     return warn(cause);
   }

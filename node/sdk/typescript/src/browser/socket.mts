@@ -7,8 +7,8 @@ import { byteLength, textOf } from "./json.mjs";
 import type { ConnectionSnapshot, ConnectOptions } from "./types.mjs";
 import type { Calls } from "./wire.mjs";
 
-/** The SDK starts over unless each subscription is answered within this time. Its default is too short for a busy link. */
-const TIMEOUT_MS = 15_000;
+/** The SDK drops a later answer, and starts over if that of a subscription is late. Its default is too short for a slow link. */
+const TIMEOUT_MS = 30_000;
 const MAX_PAUSE_MS = 5_000;
 /** The gateway closes a socket whose command has more than twice a message's size, plus this. */
 const COMMAND_EXTRA_BYTES = 256 << 10;
@@ -23,7 +23,7 @@ export const CONNECTING: ConnectionSnapshot = {
 export interface Attempts {
   /** Runs just before each attempt. It can throw, to end the call. */
   before?: () => void;
-  /** Runs after each attempt that is to be repeated. */
+  /** Runs after each attempt that is to be repeated. It may change the arguments. */
   failed?: (problem: Problem) => void;
 }
 
@@ -44,6 +44,8 @@ export class Socket {
   status = CONNECTING;
   /** Runs when the user's name is first known. */
   onUser: (user: string) => void = () => undefined;
+  /** Runs if the backend says that nobody is signed in, before any name is known. */
+  onNobody: () => void = () => undefined;
   #calls: unknown;
   #knowsLimits = false;
   readonly #waiting = new Set<() => void>();
@@ -82,11 +84,13 @@ export class Socket {
 
   /** Refuses another user's token, which comes if somebody else has signed in with another tab. */
   #accept(answer: string | null | undefined): string {
+    if (answer && typeof answer !== "string") throw new TypeError("getToken must return the token itself, as a string");
     const token = answer?.trim();
     const claims = token ? claimsOf(token) : undefined;
     if (!token || !claims || claims.sub !== (this.status.user ?? claims.sub)) {
       const message = token ? "another user has signed in" : "nobody is signed in";
       if (!this.#hub.isClosed) this.#end({ code: "signed_out", message });
+      if (this.status.user === undefined) this.onNobody();
       throw new UnauthorizedError(message);
     }
     this.#calls = claims.calls;
@@ -105,6 +109,7 @@ export class Socket {
   }
 
   #update(change: Partial<ConnectionSnapshot>): void {
+    if (this.status.error?.code === "closed") return;
     this.status = { ...this.status, ...change };
     this.#hub.changed();
     for (const wake of this.#waiting) wake();
@@ -112,6 +117,7 @@ export class Socket {
 
   #end(error: Problem): void {
     this.#update({ state: "disconnected", error });
+    this.client.disconnect();
   }
 
   reconnect(): void {
@@ -121,8 +127,9 @@ export class Socket {
   }
 
   close(): void {
-    this.#end({ code: "closed", message: "the chat is closed" });
-    this.client.disconnect();
+    this.#update({ state: "disconnected", error: { code: "closed", message: "the chat is closed" } });
+    // A call that the SDK has yet to send would otherwise keep its timer, and with that a program in Node.
+    setTimeout(() => this.client.disconnect());
   }
 
   /** Waits until the status changes, or for `ms`. */

@@ -5,6 +5,7 @@ import { Feed } from "./feed.mjs";
 import type { Hub } from "./hub.mjs";
 import { copyOf } from "./json.mjs";
 import { newId, type Outbox } from "./outbox.mjs";
+import { page } from "./page.mjs";
 import { Pages } from "./pages.mjs";
 import type { Rows } from "./rows.mjs";
 import type { Socket } from "./socket.mjs";
@@ -27,7 +28,7 @@ const EMPTY_THREAD: ThreadSnapshot = {
   row: undefined,
   denied: false,
   blocked: false,
-  canSend: true,
+  canSend: false,
   error: undefined,
 };
 
@@ -50,7 +51,7 @@ interface Opened {
 function snapshotOf({ socket, outbox, rows }: Parts, channel: string, { feed, pages }: Opened): ThreadSnapshot {
   const { timeline } = pages;
   const changes = outbox.changes.filter((change) => change.channel === channel);
-  const ahead = changes.filter(({ storedAt = Infinity }) => storedAt > timeline.end);
+  const ahead = changes.filter(({ storedAt }) => storedAt === undefined || (storedAt > timeline.end && !feed.denial));
   const stored = timeline.messages;
   const ownIds = new Set(stored.filter((message) => message.user === socket.status.user).map((message) => message.id));
   const unsent = ahead
@@ -70,11 +71,11 @@ function snapshotOf({ socket, outbox, rows }: Parts, channel: string, { feed, pa
     participants: denied ? [] : feed.people.participants(row),
     hasOlder: timeline.hasOlder,
     hasNewer: timeline.hasNewer,
-    loaded: pages.isLoaded || denied,
+    loaded: pages.isLoaded || denied || pages.error !== undefined,
     row,
     denied,
     blocked: block ? block.method === "block" : row ? row.blocked === true : feed.isBlocked,
-    canSend: !denied && row?.allow?.includes("pub") !== false,
+    canSend: socket.status.user !== undefined && !denied && row?.allow?.includes("pub") !== false,
     error: refusal ?? pages.error ?? (feed.denial?.code === "denied" ? undefined : feed.denial),
   };
 }
@@ -84,16 +85,23 @@ export function prepareThread(parts: Parts, channel: string, options: ThreadOpti
   if (typeof channel !== "string") throw new TypeError("a channel is a string, such as conversation(me, other)");
   const { hub, socket, outbox, rows, feeds } = parts;
   let opened: Opened | undefined;
+  /** What `markRead` has got while the page was hidden. It holds only for the same history. */
+  let deferred: { offset: number; epoch: string | undefined } | undefined;
+  const markDeferred = () => {
+    if (deferred && deferred.epoch === opened?.feed.epoch) actions.markRead(deferred.offset);
+  };
 
   const start = () => {
     if (opened || hub.isClosed) return;
     parts.use();
-    const feed = feeds.get(channel) ?? new Feed(hub, socket, channel);
+    const feed = feeds.get(channel) ?? new Feed(parts, channel);
     const pages = new Pages({ hub, socket, feed }, channel, options);
     feeds.set(channel, feed);
     feed.followers.add(pages);
     opened = { feed, pages };
     pages.refresh();
+    rows.need(channel);
+    page.document?.addEventListener("visibilitychange", markDeferred);
     hub.changed();
   };
 
@@ -101,6 +109,7 @@ export function prepareThread(parts: Parts, channel: string, options: ThreadOpti
     if (!opened) return;
     const { feed, pages } = opened;
     opened = undefined;
+    page.document?.removeEventListener("visibilitychange", markDeferred);
     pages.clear();
     feed.followers.delete(pages);
     if (feed.followers.size === 0) {
@@ -128,7 +137,7 @@ export function prepareThread(parts: Parts, channel: string, options: ThreadOpti
   const actions: ThreadActions = {
     send(data, { quiet } = {}) {
       const args = { channel, id: newId(), data: copyOf(data), ...readPosition(), ...(quiet && { quiet: true }) };
-      if (!quiet) void opened?.pages.newest();
+      if (!quiet) void opened?.pages.jumpTo();
       return add({ method: "send", args });
     },
     retry: (id) => outbox.retry(id, readPosition()),
@@ -139,10 +148,11 @@ export function prepareThread(parts: Parts, channel: string, options: ThreadOpti
     report: (offset, reason) => add({ method: "report", args: { ...target(offset), reason } }),
     markRead(given) {
       if (!opened) return;
-      const { pages } = opened;
+      const { feed, pages } = opened;
       const newest = pages.timeline.messages.at(-1)?.offset ?? 0;
       const offset = Number.isInteger(given) ? (given as number) : newest;
-      if (offset <= Math.max(pages.marked, rows.get(channel)?.read ?? 0)) return;
+      deferred = page.document?.hidden ? { offset, epoch: feed.epoch } : undefined;
+      if (deferred || offset <= Math.max(pages.marked, rows.get(channel)?.read ?? 0)) return;
       if (offset >= newest && !pages.timeline.hasNewer) pages.timeline.isLookingBack = false;
       pages.marked = Math.min(offset, pages.timeline.end);
       void add({ method: "read", args: target(pages.isLoaded ? pages.marked : offset) });
@@ -150,11 +160,13 @@ export function prepareThread(parts: Parts, channel: string, options: ThreadOpti
     type: () => opened?.feed.people.type(),
     older: () => opened?.pages.extend("older") ?? Promise.resolve(),
     newer: () => opened?.pages.extend("newer") ?? Promise.resolve(),
-    newest: () => opened?.pages.newest() ?? Promise.resolve(),
+    jumpTo: (offset) => opened?.pages.jumpTo(offset) ?? Promise.resolve(),
+    newest: () => opened?.pages.jumpTo() ?? Promise.resolve(),
   };
   const store = hub.store(
     EMPTY_THREAD,
-    () => (opened ? snapshotOf(parts, channel, opened) : { ...EMPTY_THREAD }),
+    () =>
+      opened ? snapshotOf(parts, channel, opened) : { ...EMPTY_THREAD, canSend: socket.status.user !== undefined },
     () => undefined,
   );
   return { channel, ...store, ...actions, actions, start, close };

@@ -201,13 +201,13 @@ export interface ThreadSnapshot {
   /** While this is true, new messages are not added. */
   hasNewer: boolean;
   loaded: boolean;
-  /** The chat's row, if the list has it. */
+  /** The chat's row, also a hidden one. A conversation has none before its first message. */
   row: Row | undefined;
   /** Whether the user has no access, as after a kick. The thread returns by itself when they are added again. */
   denied: boolean;
   /** Whether the user blocks the other person. */
   blocked: boolean;
-  /** False if the user has no access, or is read-only. */
+  /** False if the user is not known yet, has no access, or is read-only. */
   canSend: boolean;
   /** Why the user's last change was taken back, or why the messages cannot load. */
   error: Problem | undefined;
@@ -226,7 +226,7 @@ export interface ThreadActions {
   /** Deletes the user's own message for everybody. */
   remove: (offset: number) => Promise<void>;
   report: (offset: number, reason: string) => Promise<void>;
-  /** Tells that the user has read up to `offset`, by default all of `messages`. Call it as often as you like. */
+  /** Tells that the user has read up to `offset`, by default all of `messages`. A hidden page waits until it is visible. */
   markRead: (offset?: number) => void;
   /** Tells the others that the user is typing. Call it for each key. */
   type: () => void;
@@ -234,6 +234,8 @@ export interface ThreadActions {
   older: () => Promise<void>;
   /** Loads 50 newer messages. */
   newer: () => Promise<void>;
+  /** Makes `messages` have the message with this offset, such as a quoted one. */
+  jumpTo: (offset: number) => Promise<void>;
   /** Jumps to the newest messages. Sending does that, too. */
   newest: () => Promise<void>;
 }

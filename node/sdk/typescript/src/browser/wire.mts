@@ -24,7 +24,7 @@ export interface News {
   channel: string;
   offset: number;
   user?: string | null;
-  /** The chat has also lost records, which otherwise news of the type "changed" tell. */
+  /** The chat has lost records, such as by expiry. */
   shrunk?: boolean;
   conversation?: Row;
 }
@@ -55,6 +55,7 @@ export interface Calls {
   unblock: [{ user: string }, object];
   blocks: [Paging, Paged & { blocks: string[] }];
   conversations: [Paging, Paged & { conversations: Row[]; unread_total: number }];
+  conversation: [{ channel: string }, { conversation: Row | null }];
   participants: [Paging & { channel: string }, Paged & { participants: Participant[] }];
   messages: [{ channel: string; limit: number } & Window, Page];
   history: [{ channel: string; limit: number }, { publications: Publication[]; offset: number }];
