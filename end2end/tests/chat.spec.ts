@@ -335,6 +335,18 @@ test('people rename, edit, mute and report, the filter refuses a word, and draft
   await expect(bob.page).toHaveTitle('(1) Chat');
   await bob.open('Sunday hike');
   await expect(bob.page.getByPlaceholder('Message')).toHaveValue('A draft');
+
+  const setHidden = (value: boolean) => {
+    Object.defineProperty(document, 'hidden', { value, configurable: true });
+    document.dispatchEvent(new Event('visibilitychange'));
+  };
+  await ada.page.evaluate(setHidden, true);
+  await bob.open('ada');
+  await bob.write('Are you there?');
+  await expect(ada.messages.last()).toHaveText('Are you there?');
+  await expect(ada.page).toHaveTitle('(1) Chat');
+  await ada.page.evaluate(setHidden, false);
+  await expect(ada.page).toHaveTitle('Chat');
 });
 
 test('only the owner changes a group, and the backend refuses bad requests', async ({ example, request }) => {

@@ -31,6 +31,8 @@ use crate::{
 /// A user's message is not sent with less time than this left. Its timeout would revoke a connection that all users
 /// share, although the node may be healthy.
 const MIN_SEND_TIME: Duration = Duration::from_secs(1);
+/// An import takes many commits, so its attempt may last this many times as long. A repeat would count its work as skipped.
+const IMPORT_PATIENCE: u32 = 3;
 /// How long the news come from another node, after they have fallen behind.
 const DETOUR_TIME: Duration = Duration::from_secs(30);
 
@@ -390,7 +392,10 @@ impl Inner {
         {
             return Outcome::NotDone { reason, hint: None };
         }
-        let (node, attempt_end) = (self.nodes.get(at), Instant::now() + self.options.attempt_timeout);
+        let is_import = matches!(**call, Request::Import(_) | Request::ImportLines(_));
+        let patience = self.options.attempt_timeout * if is_import { IMPORT_PATIENCE } else { 1 };
+        let node = self.nodes.get(at);
+        let attempt_end = Instant::now() + patience;
         let (link, attempt) = (self.call_link(&node), Attempt::new(call.clone()));
         match timeout_at(until.min(attempt_end), link.ask(attempt.clone())).await {
             Ok(Ok((answer, cluster))) => {

@@ -184,10 +184,7 @@ impl Plan {
             }
             Checked::Message(message) => {
                 self.messages += 1;
-                let chat = self
-                    .chat
-                    .as_mut()
-                    .expect("the check has found the message's chat");
+                let chat = self.chat.as_mut().context("a line was checked by another plan")?;
                 chat.add_message(message, &mut *self.amendments, steps).await
             }
         }

@@ -277,8 +277,10 @@ describe("the library for pages", { skip: isOlder }, () => {
     await site.backend.edit(channel, 161, "edited");
     device.mend();
     await becomes(() => texts(thread), ["edited", ...range(162, 1_160)]);
-    await thread.jumpTo(5);
-    assert(texts(thread).includes(5));
+    for (const jumping of [thread, device.chat.open(channel)]) {
+      await jumping.jumpTo(5);
+      assert(texts(jumping).includes(5));
+    }
     await thread.send("back at the end");
     await becomes(() => [texts(thread).at(-1), thread.getSnapshot().hasNewer], ["back at the end", false]);
   });

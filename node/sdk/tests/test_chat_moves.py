@@ -275,7 +275,9 @@ def test_a_call_with_a_mistake_or_beyond_a_limit_imports_nothing(new_node: Nodes
         with pytest.raises(wiber.Refused, match=r"nothing is imported: line 4: .*time"):
             chat.import_chats(lines)
         rooms = [{"type": "room", "channel": f"room{number}"} for number in range(300)]
-        for large in rooms, [""] * 10_001, [ROOM, message(data="x" * 1_000_000)], [ROOM, message(data="x" * 2_000_000)]:
+        too_large: list[list[Any]] = [rooms, [""] * 10_001]
+        too_large += [[ROOM, message(data="x" * size)] for size in (1_000_000, 2_000_000)]
+        for large in too_large:
             with pytest.raises((wiber.Refused, ValueError), match="use `wiber chats import`"):
                 chat.import_chats(large)
         assert len(exported(new_node)) == 2

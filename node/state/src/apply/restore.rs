@@ -204,16 +204,18 @@ impl State {
                     .restore(origin.log_index, &own, known)
                     .map_err(PublishOutcome::Schedule)?;
             }
-            (RestorePart::End, true) => {
-                let restore = self.restores.end(token, true).unwrap_or_default();
-                for name in restore.topics.keys() {
-                    self.app_queues.forget_lost_messages(name, &self.topics);
-                }
-                self.jobs.news.concerns_all = true;
-            }
+            (RestorePart::End, true) => self.complete_restore(token),
             _ => return Err(INVALID_RECORD),
         }
         Ok(DONE)
+    }
+
+    fn complete_restore(&mut self, token: u64) {
+        let restore = self.restores.end(token, true).unwrap_or_default();
+        for name in restore.topics.keys() {
+            self.app_queues.forget_lost_messages(name, &self.topics);
+        }
+        self.jobs.news.concerns_all = true;
     }
 
     /// Returns the name of a topic that is in use and so blocks a restore. `first` is the restore's first record.

@@ -111,6 +111,7 @@ export function connect({ storage, user, ...options }: ConnectOptions): Chat {
       hub.close();
       socket.close();
       outbox.close();
+      for (const feed of feeds.values()) for (const follower of feed.followers) follower.endWaits();
       page.removeEventListener?.("storage", onStorage);
     },
   };

@@ -19,6 +19,8 @@ export interface Follower {
   refresh(cause?: "gap"): void;
   /** What was loaded is of another history, or the user may no longer see it. */
   clear(): void;
+  /** No first page will come, because the chat is closed. */
+  endWaits(): void;
 }
 
 export class Feed {

@@ -34,6 +34,7 @@ export class Pages implements Follower {
   #heard: Publication[] | undefined;
   #turn = Promise.resolve();
   #isReloadDue = false;
+  readonly #awaitingLoad: (() => void)[] = [];
   /** Rises when running loads become useless. */
   #generation = 0;
   #around: number | undefined;
@@ -77,6 +78,7 @@ export class Pages implements Follower {
     this.isLoaded = false;
     this.error = undefined;
     this.marked = 0;
+    this.endWaits();
   }
 
   /** Calls that come while a page is loading add one page each. */
@@ -93,11 +95,19 @@ export class Pages implements Follower {
     const around = offsetOf(offset);
     this.#around = around;
     this.timeline.isLookingBack = around !== undefined;
-    return this.#inTurn(async () => {
-      const { from, to, hasNewer } = this.timeline;
-      const isElsewhere = around === undefined ? hasNewer : around < from || around > to;
-      if (this.isLoaded ? isElsewhere : this.error) await this.#replace({ around }, []);
-    });
+    const jump = () =>
+      this.#inTurn(async () => {
+        const { from, to, hasNewer } = this.timeline;
+        const isElsewhere = around === undefined ? hasNewer : around < from || around > to;
+        if (this.isLoaded ? isElsewhere : this.error) await this.#replace({ around }, []);
+      });
+    if (around === undefined || this.isLoaded || this.error || this.#feed.denial) return jump();
+    return optional(new Promise<void>((resolve) => this.#awaitingLoad.push(resolve)).then(jump));
+  }
+
+  /** Ends the waits for the first page. */
+  endWaits(): void {
+    for (const resolve of this.#awaitingLoad.splice(0)) resolve();
   }
 
   #queueReload(): void {
@@ -117,7 +127,10 @@ export class Pages implements Follower {
       this.error = problemOf(error);
       throw error;
     });
-    const end = () => this.#hub.changed();
+    const end = () => {
+      if (this.isLoaded || this.error) this.endWaits();
+      this.#hub.changed();
+    };
     this.#turn = result.then(end, end);
     return optional(result);
   }

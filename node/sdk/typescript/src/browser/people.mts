@@ -56,7 +56,9 @@ export class People {
   type(): void {
     if (this.#socket.status.state !== "connected" || Date.now() - this.#typedAt < TYPING_EVERY_MS) return;
     this.#typedAt = Date.now();
-    this.#socket.client.rpc("typing", { channel: this.#channel }).catch(console.debug);
+    this.#socket.client
+      .rpc("typing", { channel: this.#channel })
+      .catch((cause) => this.#hub.isClosed || console.debug("wiber: typing:", cause));
   }
 
   receive({ info, tags }: Publication): void {
