@@ -85,10 +85,10 @@ fn every_route_has_a_function_in_the_manual_that_refuses_unknown_keys() {
                 "POST",
                 &function,
                 &JAVA_ACCEPT_HEADER,
-                r#"{"dry_run":true}"#,
+                r#"{"simulate":true}"#,
             );
             assert!(
-                answer.error_detail(422).starts_with("Unknown key `dry_run`"),
+                answer.error_detail(422).starts_with("Unknown key `simulate`"),
                 "{name}"
             );
             count += 1;
