@@ -87,7 +87,10 @@ impl Calls {
             );
         }
         for steps in &entries.complete {
-            self.authorize_import(steps).await?;
+            if let Err(refusal) = self.authorize_import(steps).await {
+                let action = ("import chats", &*steps[0].channel, "");
+                return self.audited(action, async { Err(refusal) }).await;
+            }
         }
         for steps in entries.complete {
             let done = self.import(steps).await?;
