@@ -57,7 +57,7 @@ fn client_row(live: Live, node: &NodeClients, client: &ConnectedClient, before: 
             });
         markup!(
             "{} <span class=qq>{} in all</span>",
-            rate.map(per_second).unwrap_or_default(),
+            rate.map_or_default(per_second),
             group_digits(count(client))
         )
     };
@@ -107,7 +107,7 @@ pub fn ClientsPage() -> impl IntoView {
     // The previous report, and the newest.
     let reports = Memo::new(move |old: Option<&[ClusterClients; 2]>| {
         [
-            old.map(|old| old[1].clone()).unwrap_or_default(),
+            old.map_or_default(|old| old[1].clone()),
             loaded.value.get().unwrap_or_default(),
         ]
     });

@@ -162,7 +162,7 @@ impl Group {
         let name = self.name.get();
         self.all.read(|topic| {
             let group = topic.groups.iter().find(|group| group.summary.group == name);
-            group.map(|group| read(topic, group)).unwrap_or_default()
+            group.map_or_default(|group| read(topic, group))
         })
     }
 

@@ -172,7 +172,7 @@ impl Live {
 
     /// Returns the node `id` as the page shows it now. Returns a default value if there is no such node.
     pub fn node(self, id: &str) -> NodeView {
-        self.cell(id).map(|cell| cell.get()).unwrap_or_default()
+        self.cell(id).map_or_default(|cell| cell.get())
     }
 
     /// Returns all nodes as the page shows them now.

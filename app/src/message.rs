@@ -225,9 +225,8 @@ fn facts(message: Memo<Option<FollowedMessage>>) -> AnyView {
     let live = use_live();
     let linked =
         |to: fn(FollowedMessage) -> (String, String)| link("", derived(move || message.get().map(to)));
-    let plain = |text: fn(FollowedMessage) -> String| {
-        derived(move || message.get().map(text).unwrap_or_default()).into_any()
-    };
+    let plain =
+        |text: fn(FollowedMessage) -> String| derived(move || message.get().map_or_default(text)).into_any();
     let received = derived(move || {
         let Some(message) = message.get() else {
             return String::new();

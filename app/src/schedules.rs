@@ -131,7 +131,7 @@ pub(crate) fn schedules(topic: String, queues: Memo<Vec<String>>) -> AnyView {
         operation.note(),
         span(
             "alarm",
-            memo(move || page.error.get().map(|error| error.detail).unwrap_or_default()),
+            memo(move || page.error.get().map_or_default(|error| error.detail)),
         ),
     ];
     let content = vec![

@@ -54,7 +54,7 @@ fn field(sought: Memo<String>, repeats: Option<RwSignal<u32>>) -> AnyView {
     );
     let submit = move |event: leptos::ev::SubmitEvent| {
         event.prevent_default();
-        let typed = input.get().map(|input| input.value()).unwrap_or_default();
+        let typed = input.get().map_or_default(|input| input.value());
         match repeats.filter(|_| typed.trim() == sought.get()) {
             Some(repeats) => *repeats.write() += 1,
             None => follow(&pages::search(typed.trim())),
@@ -202,8 +202,7 @@ fn results(sought: String, repeats: RwSignal<u32>) -> AnyView {
         found
             .read()
             .as_ref()
-            .map(|found| search_coverage_text(found, Clock::from_live(live)) + state)
-            .unwrap_or_default()
+            .map_or_default(|found| search_coverage_text(found, Clock::from_live(live)) + state)
     });
     let bar = memo(move || {
         let found = found.read();
@@ -222,8 +221,7 @@ fn results(sought: String, repeats: RwSignal<u32>) -> AnyView {
             .error
             .get()
             .or(search.error.get())
-            .map(|error| error.detail)
-            .unwrap_or_default()
+            .map_or_default(|error| error.detail)
     });
     let listed = move |inside| {
         memo(move || {

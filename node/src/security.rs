@@ -84,9 +84,7 @@ impl Access {
     /// Returns when the node's certificates and those of its CA expire.
     pub(crate) fn expiries(&self) -> Vec<Expiry> {
         let security = self.security();
-        security
-            .map(|security| security.tls.expiries().to_vec())
-            .unwrap_or_default()
+        security.map_or_default(|security| security.tls.expiries().to_vec())
     }
 
     pub(crate) fn expiry_warnings(&self) -> Vec<String> {

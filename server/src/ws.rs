@@ -284,7 +284,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Upgrade {
             answer: answer.into_response().into(),
             upgraded,
             connection,
-            revoked: grant.map(|grant| grant.revoked.clone()).unwrap_or_default(),
+            revoked: grant.map_or_default(|grant| grant.revoked.clone()),
         };
         upgrade.select_protocol("wiber");
         Ok(upgrade)

@@ -142,7 +142,7 @@ fn AddForm(names: Memo<Vec<String>>, facts: ClusterSignals) -> impl IntoView {
         names.with(|names| nodes.retain(|node| !names.contains(node)));
         nodes
     });
-    let id_value = move || id.get_untracked().map(|id| id.value()).unwrap_or_default();
+    let id_value = move || id.get_untracked().map_or_default(|id| id.value());
     let add = call(move || {
         let replaces = replaces.get_untracked().map(|replaces| replaces.value());
         add_member(id_value(), replaces)

@@ -46,9 +46,7 @@ fn attention_links(attention: &Attention) -> Markup {
     let age = attention
         .age_ms
         .filter(|ms| *ms >= MIN_SHOWN_AGE_MS && attention.count > 1);
-    let age = age
-        .map(|ms| format!(" (topics and groups as of {} ago)", rough_duration(ms)))
-        .unwrap_or_default();
+    let age = age.map_or_default(|ms| format!(" (topics and groups as of {} ago)", rough_duration(ms)));
     match (attention.items.len(), links.len()) {
         (0, _) => Markup::default(),
         (_, 0) => markup!("<b>Needs attention{age}:</b> {first}"; first, age),

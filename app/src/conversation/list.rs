@@ -171,7 +171,7 @@ impl EarlierMessages {
             .await;
             self.is_loading.try_set_value(false);
             self.error
-                .try_set(page.as_ref().err().map(ToString::to_string).unwrap_or_default());
+                .try_set(page.as_ref().err().map_or_default(ToString::to_string));
             if let Ok(page) = page {
                 let from_end = list.scroll_height() - list.scroll_top();
                 self.context

@@ -92,9 +92,7 @@ fn summary(playback: &Playback) -> String {
         times.len(),
         playback.publishes.len(),
         spread.unwrap_or_default(),
-        error
-            .map(|error| format!(" First error: {error}."))
-            .unwrap_or_default(),
+        error.map_or_default(|error| format!(" First error: {error}.")),
     )
 }
 

@@ -124,9 +124,7 @@ impl Studio {
         let mut model = self.model.get_untracked();
         // The faults of a running scenario end before the partition begins.
         let running = (self.playback.get_untracked()).filter(|playback| playback.healed_after.is_none());
-        let ending = running
-            .map(|playback| playback.scenario.faults)
-            .unwrap_or_default();
+        let ending = running.map_or_default(|playback| playback.scenario.faults);
         model.faults.retain(|fault| !ending.contains(fault));
         let lasting = sides::partition_faults(&model, side);
         if side.is_empty() {

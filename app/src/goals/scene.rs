@@ -139,9 +139,7 @@ fn result(scene: Scene, run: Memo<Option<SceneRun>>) -> AnyView {
             .read()
             .as_ref()
             .map(|run| time_or_age_text(live, run.began_ms, live.now_ms()));
-        began
-            .map(|began| format!("From the newest run, {began}."))
-            .unwrap_or_default()
+        began.map_or_default(|began| format!("From the newest run, {began}."))
     });
     let (window, slider) = window_slider();
     let has_windows = memo(move || {

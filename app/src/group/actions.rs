@@ -315,8 +315,7 @@ impl Actions {
                 self.asked
                     .read()
                     .as_ref()
-                    .map(|(request, _)| words(request))
-                    .unwrap_or_default()
+                    .map_or_default(|(request, _)| words(request))
             }
         };
         let parts = vec![

@@ -186,7 +186,7 @@ pub(super) fn errors(group: Group, loaded: Loaded<Errors>, actions: Actions) -> 
         )
     });
     let content = vec![
-        sheet(COLUMNS, rows, memo(move || loaded.error.get().map(|error| error.detail).unwrap_or_default()), Some(act)),
+        sheet(COLUMNS, rows, memo(move || loaded.error.get().map_or_default(|error| error.detail)), Some(act)),
         view! { <div class="sheet-form small">{paragraph("q", rest)}{button("word", more, move || shows_all.set(!shows_all.get()))}</div> }.into_any(),
     ];
     let section = section(

@@ -232,14 +232,12 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
     };
     let sentences = [
         advice(group, &of, causes),
-        next.map(|ms| format!("The next retrying job is due in {}.", rough_duration(ms)))
-            .unwrap_or_default(),
+        next.map_or_default(|ms| format!("The next retrying job is due in {}.", rough_duration(ms))),
         // Mention the deferral here only if the group has another problem. Without one, the headline already mentions
         // it.
         describe_deferral(&summary.group, &of, causes)
             .filter(|_| !of.harms.is_empty())
-            .map(|deferral| format!("A {deferral}."))
-            .unwrap_or_default(),
+            .map_or_default(|deferral| format!("A {deferral}.")),
         others(of.harms.iter().skip(1).copied().collect(), "Also"),
         if summary.paused {
             format!(
@@ -262,8 +260,7 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
             ),
         ),
         left.filter(|left| topic.at_ms - left.at_ms < 600_000)
-            .map(|left| events::describe_departure(group, left))
-            .unwrap_or_default(),
+            .map_or_default(|left| events::describe_departure(group, left)),
         text_if(
             group.config.is_none() && group.nats.is_none() && summary.outstanding >= LEGACY_DELIVERY_WINDOW,
             format!(

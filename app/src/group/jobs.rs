@@ -161,11 +161,7 @@ fn filter_toolbar(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, act
         };
         button(
             "word",
-            text(move || {
-                verb()
-                    .map(|verb| format!("{}: {}", label(verb), name()))
-                    .unwrap_or_default()
-            }),
+            text(move || verb().map_or_default(|verb| format!("{}: {}", label(verb), name()))),
             move || {
                 if let Some(verb) = verb() {
                     actions.request(Request {
@@ -299,11 +295,7 @@ pub(super) fn list(group: Group, filter: Memo<Filter>, actions: Actions) -> AnyV
         }
     });
     let state = memo(move || filter.read().state);
-    let page = move |after: Option<u64>| {
-        after
-            .map(|after| href(group, &filter.read(), after))
-            .unwrap_or_default()
-    };
+    let page = move |after: Option<u64>| after.map_or_default(|after| href(group, &filter.read(), after));
     let paging = vec![
         controls::link("first page", text(move || page((after.get() > 0).then_some(0)))),
         controls::link("next page", text(move || page(list.read(|list| list.next_after)))),

@@ -109,10 +109,7 @@ fn wait_reason(group: &str, lane: &ListedLane, now_ms: i64) -> Markup {
         .until_ms
         .filter(|ms| ms - now_ms >= 1_000)
         .map(|ms| format!(", {} more", rough_duration((ms - now_ms).cast_unsigned())));
-    let cause = lane
-        .why
-        .map(|why| describe_lane_wait(group, why))
-        .unwrap_or_default();
+    let cause = lane.why.map_or_default(|why| describe_lane_wait(group, why));
     let class = text_if(lane.why == Some(LaneWait::NoWorker), "alarm");
     markup!(r#"<span class="{class}">{}{}</span>"#, cause.replace('\'', "’"), until.unwrap_or_default(); class)
 }

@@ -119,7 +119,7 @@ fn load_harmed_job_id(group: Group, harm: Harm) -> Memo<Option<(Harm, String)>> 
     let outline = rest::load::<JobOutline>(Refresh::Never, move || {
         let queue = percent_encode(&group.all.topic.get());
         let path = |offset| format!("/api/queues/{queue}/job?serial={}", serial_at(offset));
-        offset.get().map(path).unwrap_or_default()
+        offset.get().map_or_default(path)
     });
     memo(move || {
         // Check the offset, because `outline` keeps the previous job until the next answer arrives.

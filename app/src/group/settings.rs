@@ -55,8 +55,7 @@ fn describe_rules(config: &GroupConfig) -> String {
         config
             .keys
             .as_ref()
-            .map(|keys| format!(" It reads only the keys “{}”.", isolate_bidi(keys)))
-            .unwrap_or_default(),
+            .map_or_default(|keys| format!(" It reads only the keys “{}”.", isolate_bidi(keys))),
         other_settings(
             &config.settings().chosen(),
             &["jitter", "backoff_crashes_from", "paused"],
@@ -73,7 +72,7 @@ pub(super) fn settings(group: Group) -> AnyView {
             "A worker must answer within {}. A job gets at most {}.{}",
             setting_ms(group.summary.ack_timeout_ms),
             count_with_noun(group.summary.max_deliveries.into(), "attempt", "attempts"),
-            group.config.as_ref().map(describe_rules).unwrap_or_default()
+            group.config.as_ref().map_or_default(describe_rules)
         )
     });
     settings_section(

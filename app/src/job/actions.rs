@@ -113,7 +113,7 @@ impl Actions {
 
     pub(super) fn buttons(self) -> AnyView {
         let (job, may_operate) = (self.job, has_role(UserRole::Operate));
-        let state = move || Some(job.record.read().state).filter(|_| job.is_stored.get() && job.may_read);
+        let state = move || (job.is_stored.get() && job.may_read).then_some(job.record.read().state);
         let is_open = move || state().is_some_and(|state| state <= JobStatus::Dead);
         let retry = move || match state().filter(|_| may_operate) {
             Some(JobStatus::Dead) => "Retry",

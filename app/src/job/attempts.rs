@@ -79,9 +79,7 @@ fn item(job: Job, key: String, is_open: bool) -> AnyView {
     let own = memo(move || {
         let record = job.record.read();
         let found = keyed_attempts(&record).find(|(other, ..)| *other == key);
-        found
-            .map(|(_, name, attempt)| (name, attempt.clone()))
-            .unwrap_or_default()
+        found.map_or_default(|(_, name, attempt)| (name, attempt.clone()))
     });
     let head = memo(move || {
         let (name, attempt) = &*own.read();

@@ -169,8 +169,7 @@ fn listing(job: Job) -> AnyView {
             Some([list.children.first()?, list.children.last()?].map(|of| group_digits(of.position + 1)))
         });
         let ends = ends.filter(|_| next().is_some() || choice.get().from > 0);
-        ends.map(|[first, last]| format!("From child {first} to child {last}."))
-            .unwrap_or_default()
+        ends.map_or_default(|[first, last]| format!("From child {first} to child {last}."))
     });
     let paging = vec![
         span("q", place),

@@ -106,9 +106,7 @@ pub(super) fn job_headline(
     // deleted.
     let most = most.filter(|_| !job.id.is_empty() && job.state != JobStatus::Done);
     let ran = |verb: &str| -> Markup {
-        let of = most
-            .map(|most| format!(" of {}", group_digits(most)))
-            .unwrap_or_default();
+        let of = most.map_or_default(|most| format!(" of {}", group_digits(most)));
         last.iter()
             .map(
                 |last| markup!("Attempt {}{of} {verb} on {}.", group_digits(last.attempt), worker(last); of, verb),

@@ -231,7 +231,7 @@ impl Figure<'_> {
                 for us in [span.end_us, span.took_us(), span.usual_us] {
                     self.ink.push(&markup!(
                         r#"<td class="num">{}</td>"#,
-                        us.map(us_as_millis).unwrap_or_default()
+                        us.map_or_default(us_as_millis)
                     ));
                 }
                 self.ink.push(&markup!("</tr>"));

@@ -17,13 +17,7 @@ pub(super) struct Feed {
 pub(super) fn feed(query: &str) -> Feed {
     let rendered = rest::get_server_rendered(&format!("/api/conversations?{query}")).transpose();
     let feed = Feed {
-        trouble: RwSignal::new(
-            rendered
-                .as_ref()
-                .err()
-                .map(ToString::to_string)
-                .unwrap_or_default(),
-        ),
+        trouble: RwSignal::new(rendered.as_ref().err().map_or_default(ToString::to_string)),
         page: RwSignal::new(rendered.unwrap_or_default()),
     };
     #[cfg(feature = "hydrate")]

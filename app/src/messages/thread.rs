@@ -156,7 +156,7 @@ fn mark_seen(
         let (topic, person) = (topic.get(), seat.person.get_value());
         spawn_local(async move {
             let error = mark_read(&topic, &person, seen).await.err();
-            failure.try_set(error.as_ref().map(ToString::to_string).unwrap_or_default());
+            failure.try_set(error.as_ref().map_or_default(ToString::to_string));
             if error.is_some_and(|error| !error.is_refusal()) {
                 retry_pause().await;
             } else {

@@ -143,7 +143,7 @@ fn measured_points(series: &[Option<u32>]) -> impl Iterator<Item = (usize, u32)>
 /// Returns the list items with a node's rates.
 pub(super) fn rates(node: Option<&NodeActivity>) -> Markup {
     let item = |verb: &str, of: fn(&NodeActivity) -> &[Option<u32>], unit: &str| {
-        let series = node.map(of).unwrap_or_default();
+        let series = node.map_or_default(of);
         let newest = series.iter().rev().take(BRIDGED_SECONDS + 1).flatten().next();
         markup!("<li>{verb} <svg viewBox=\"0 0 {SECONDS_KEPT} 100\" preserveAspectRatio=\"none\" aria-hidden=\"true\">\
              <path d=\"{}\"/></svg> <b class=\"num\">{}</b> {unit}</li>",

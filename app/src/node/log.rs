@@ -35,10 +35,7 @@ fn parse_index(text: &str) -> Option<u64> {
 pub(super) fn log_beside(page: Page, above: AnyView, below: AnyView) -> AnyView {
     let (Page { live, id, node, .. }, index) = (page, use_index());
     let loaded = load::<LogPage>(Refresh::Seconds(2), move || {
-        let query = index
-            .get()
-            .map(|index| format!("?index={index}"))
-            .unwrap_or_default();
+        let query = index.get().map_or_default(|index| format!("?index={index}"));
         if node.read().live {
             format!("/api/nodes/{}/log{query}", percent_encode(&id.get()))
         } else {
@@ -112,7 +109,7 @@ pub(super) fn log_beside(page: Page, above: AnyView, below: AnyView) -> AnyView 
 
 fn index_form(id: Memo<String>, index: Memo<Option<u64>>) -> AnyView {
     let (input, navigate) = (NodeRef::<html::Input>::new(), use_navigate());
-    let text = derived(move || index.get().map(|index| index.to_string()).unwrap_or_default());
+    let text = derived(move || index.get().map_or_default(|index| index.to_string()));
     let submit = move |event: SubmitEvent| {
         event.prevent_default();
         let index = input

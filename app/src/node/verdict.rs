@@ -205,9 +205,7 @@ fn disk_trouble(
         .iter()
         .filter_map(|id| Some((activity?.node(id)?.current_flush_us?, id)))
         .min();
-    let against = fastest
-        .map(|(us, id)| format!(", against {} on {id}", format_us_as_ms(us)))
-        .unwrap_or_default();
+    let against = fastest.map_or_default(|(us, id)| format!(", against {} on {id}", format_us_as_ms(us)));
     let effect = if fast.len() >= summary.majority() {
         format!(
             "The faster disks of {} are a majority, which is enough for a commit.",

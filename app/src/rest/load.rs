@@ -59,7 +59,7 @@ impl<T: Send + Sync> Loaded<T> {
 
     /// Calls `read` with the loaded value. Returns `R::default()` while there is no value.
     pub fn read<R: Default>(self, read: impl FnOnce(&T) -> R) -> R {
-        self.value.read().as_ref().map(read).unwrap_or_default()
+        self.value.read().as_ref().map_or_default(read)
     }
 }
 

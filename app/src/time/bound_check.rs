@@ -87,7 +87,7 @@ impl BoundChecks {
                     continue;
                 }
                 let seen = before.and_then(|before| before.pair(&node.id, &peer.id));
-                let mut samples = seen.map(|pair| pair.samples.clone()).unwrap_or_default();
+                let mut samples = seen.map_or_default(|pair| pair.samples.clone());
                 if let Some(sample) = Sample::from_peer(peer).filter(|_| node.live) {
                     add_sample(&mut samples, sample);
                 }

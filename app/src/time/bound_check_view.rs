@@ -68,10 +68,7 @@ fn Strip(name: String, checks: Memo<BoundChecks>) -> impl IntoView {
         derived(move || {
             checks.with(|checks| {
                 let mut pairs = checks.pairs.iter();
-                pairs
-                    .find(|pair| pair.name() == name)
-                    .map(read)
-                    .unwrap_or_default()
+                pairs.find(|pair| pair.name() == name).map_or_default(read)
             })
         })
     };

@@ -101,8 +101,7 @@ fn MatrixCell(by: String, of: String, node: Memo<NodeView>, facts: TimeFacts) ->
         node.with(|node| {
             let mut peers = node.status.iter().flat_map(|status| &status.clock.peers);
             let peer = peers.find(|peer| peer.id == of);
-            peer.map(|peer| Cell::from_peer(peer, is_outvoted))
-                .unwrap_or_default()
+            peer.map_or_default(|peer| Cell::from_peer(peer, is_outvoted))
         })
     });
     let part = move |read: fn(&Cell) -> String| derived(move || cell.with(read));

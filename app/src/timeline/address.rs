@@ -118,11 +118,8 @@ impl Address {
             hide,
             without,
             topic,
-            ("at", self.at.map(Moment::text).unwrap_or_default()),
-            (
-                "event",
-                self.selected.as_ref().map(EventId::to_string).unwrap_or_default(),
-            ),
+            ("at", self.at.map_or_default(Moment::text)),
+            ("event", self.selected.as_ref().map_or_default(EventId::to_string)),
         ]
     }
 

@@ -83,8 +83,7 @@ pub fn selected_event_details(state: State) -> AnyView {
         event
             .read()
             .as_ref()
-            .map(|event| describe_event(state, event))
-            .unwrap_or_default()
+            .map_or_default(|event| describe_event(state, event))
     });
     let close = move || {
         state.select(None);

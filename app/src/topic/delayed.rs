@@ -62,14 +62,12 @@ pub(super) fn table(topic: Topic) -> AnyView {
         });
     });
     let next = text(move || {
-        page.read(|page| page.next_after.clone())
-            .map(|key| {
-                topic.href(&TopicPageQuery {
-                    key,
-                    ..topic.listed.get()
-                })
+        page.read(|page| page.next_after.clone()).map_or_default(|key| {
+            topic.href(&TopicPageQuery {
+                key,
+                ..topic.listed.get()
             })
-            .unwrap_or_default()
+        })
     });
     let rows = memo(move || page.read(|page| page.records.iter().map(row).collect()));
     let content = vec![

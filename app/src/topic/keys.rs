@@ -171,7 +171,7 @@ impl Editor {
             let query = query(&[
                 ("id", new_producer()),
                 ("key", key),
-                ("ttl_ms", ttl_ms.map(|ms| ms.to_string()).unwrap_or_default()),
+                ("ttl_ms", ttl_ms.map_or_default(|ms| ms.to_string())),
                 ("expect_key", expected.to_string()),
                 ("end_key", text_if(deletes && !is_bucket, "true")),
             ]);
@@ -220,14 +220,12 @@ impl Editor {
             move || self.store(true),
         );
         let condition = text(move || {
-            self.edited_record()
-                .map(|record| {
-                    format!(
-                        "Stored only if offset {} is still its newest value.",
-                        group_digits(record.offset)
-                    )
-                })
-                .unwrap_or_default()
+            self.edited_record().map_or_default(|record| {
+                format!(
+                    "Stored only if offset {} is still its newest value.",
+                    group_digits(record.offset)
+                )
+            })
         });
         vec![
             form(
@@ -285,8 +283,7 @@ pub(super) fn table(topic: Topic) -> AnyView {
     let next = text(move || {
         values
             .read(|page| page.next)
-            .map(|next| topic.href(&place(Start::From(next), topic.listed.get().search)))
-            .unwrap_or_default()
+            .map_or_default(|next| topic.href(&place(Start::From(next), topic.listed.get().search)))
     });
     let content = vec![
         form(

@@ -135,8 +135,7 @@ fn contents_summary(details: &TopicDetails) -> String {
             count_with_noun(count, "message", "messages"),
             details
                 .keys
-                .map(|keys| format!(" with {}", count_with_noun(keys, "key", "keys")))
-                .unwrap_or_default(),
+                .map_or_default(|keys| format!(" with {}", count_with_noun(keys, "key", "keys"))),
             bytes(details.bytes),
             group_digits(end)
         ),

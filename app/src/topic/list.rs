@@ -75,12 +75,7 @@ impl Finder {
 pub(super) fn messages(feed: Feed, publish: AnyView) -> AnyView {
     let finder = Finder::new(feed);
     let state = text(move || tools::tail_state(feed));
-    let error = text(move || {
-        feed.failed
-            .get()
-            .map(|(_, error)| error.detail)
-            .unwrap_or_default()
-    });
+    let error = text(move || feed.failed.get().map_or_default(|(_, error)| error.detail));
     view! {
         <section class="topic-messages" aria-labelledby="messages">
             <div class="title">

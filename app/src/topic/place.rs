@@ -105,10 +105,7 @@ impl TopicPageQuery {
             ("fields", self.fields.clone()),
             ("having", self.having.clone()),
             ("tab", self.tab.clone()),
-            (
-                "offset",
-                self.offset.map(|offset| offset.to_string()).unwrap_or_default(),
-            ),
+            ("offset", self.offset.map_or_default(|offset| offset.to_string())),
             ("view", self.view.clone()),
         ])
     }

@@ -142,8 +142,7 @@ fn row(family: Memo<TopicFamily>, name: String) -> AnyView {
     let worst = text(|row| {
         row.groups
             .first()
-            .map(|group| pages::group(&group.topic, &group.group))
-            .unwrap_or_default()
+            .map_or_default(|group| pages::group(&group.topic, &group.group))
     });
     let lags = view! {
         <td class="lags" data-none=move || row.read().groups.is_empty()>

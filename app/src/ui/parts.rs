@@ -176,8 +176,7 @@ impl Operation {
                     self.result
                         .get()
                         .and_then(Result::err)
-                        .map(|error| error.detail)
-                        .unwrap_or_default()
+                        .map_or_default(|error| error.detail)
                 }),
             ),
         ];

@@ -47,8 +47,7 @@ pub(crate) fn sheet(
                 rows.read()
                     .iter()
                     .find(|row| row.0 == *key)
-                    .map(|row| row.1[at].clone())
-                    .unwrap_or_default()
+                    .map_or_default(|row| row.1[at].clone())
             });
             view! { <td class=class data-label=title data-none=move || content.read().as_str() == NONE inner_html=markup_signal(move || content.get())></td> }
         });

@@ -175,9 +175,7 @@ impl Session {
     /// Returns the cluster's limits, as stored in the replicated log.
     pub fn limits(&self) -> ClusterLimits {
         let replica = self.broker.replica.get();
-        replica
-            .map(|replica| replica.state.read().cluster_limits())
-            .unwrap_or_default()
+        replica.map_or_default(|replica| replica.state.read().cluster_limits())
     }
 
     pub fn max_groups(&self) -> u64 {
@@ -197,17 +195,13 @@ impl Session {
     /// Returns the error text for a request that needs the log format `format`, which the cluster does not use yet.
     pub fn format_refusal(&self, format: u32) -> String {
         let replica = self.broker.replica.get();
-        replica
-            .map(|replica| replica.format_refusal(format))
-            .unwrap_or_default()
+        replica.map_or_default(|replica| replica.format_refusal(format))
     }
 
     /// Returns the error text for a record that the leader has refused, because a member is short of memory.
     pub fn memory_refusal(&self) -> String {
         let replica = self.broker.replica.get();
-        replica
-            .map(|replica| replica.memory.refusal(&replica.raft))
-            .unwrap_or_default()
+        replica.map_or_default(|replica| replica.memory.refusal(&replica.raft))
     }
 
     pub fn counters(&self) -> &Arc<Counters> {

@@ -152,7 +152,7 @@ const CONVERSATIONS: Listing<Conversation> = Listing {
 
 /// Returns a message as one line that cannot control the terminal.
 fn message_line(sender: Option<&str>, text: Option<&str>) -> String {
-    let sender = sender.map(|name| format!("{name}: ")).unwrap_or_default();
+    let sender = sender.map_or_default(|name| format!("{name}: "));
     without_controls(&(sender + text.unwrap_or("(binary)")), '⏎')
 }
 
@@ -174,7 +174,7 @@ pub(crate) fn run(options: &DmOptions) -> anyhow::Result<()> {
             Action::List { person } => list(&client, person, consistency, json).await,
             Action::Read { pair, reading } => {
                 let topic = topic_of(&pair.person, &pair.other).map_err(wrong)?;
-                let reader = Some(&*pair.person).filter(|_| !options.local);
+                let reader = (!options.local).then_some(&*pair.person);
                 reading.print(&client, &topic, reader, consistency, json).await
             }
             Action::Delete {

@@ -99,7 +99,7 @@ impl Cell {
 
     /// Creates a cell with a formatted value, or an empty cell for `None`.
     pub(crate) fn value_or_blank<T>(value: Option<T>, write: impl FnOnce(T) -> String) -> Self {
-        Self::new(value.map(write).unwrap_or_default())
+        Self::new(value.map_or_default(write))
     }
 
     pub(crate) fn with_style(self, look: Look) -> Self {

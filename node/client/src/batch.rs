@@ -20,7 +20,7 @@ const BAD_COUNT: LineError = LineError::Usage("a batch has 1 to 1000 messages");
 /// Why a batch failed. After [`PublishError::Unknown`], either all messages were stored or none. After any other error,
 /// the call stored none.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}{error}", .index.map(|at| format!("message {}: ", at + 1)).unwrap_or_default())]
+#[error("{}{error}", .index.map_or_default(|at| format!("message {}: ", at + 1)))]
 #[non_exhaustive]
 pub struct BatchError {
     /// The position of the first message that caused the error, from 0. `None` if no single message caused it.

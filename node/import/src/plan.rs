@@ -232,7 +232,7 @@ impl Plan {
         {
             let concerned: Vec<_> = match person {
                 Some(person) => vec![(**person).into()],
-                None => people_of(channel).map(Vec::from).unwrap_or_default(),
+                None => people_of(channel).map_or_default(Vec::from),
             };
             if concerned.is_empty() || concerned.iter().any(|name| people.contains(name)) {
                 steps.end_entry().await?;

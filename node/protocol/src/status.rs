@@ -70,7 +70,7 @@ impl Role {
 
 /// The progress of a node from an empty data folder to a cluster member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(!from))]
 #[serde(tag = "state", rename_all = "lowercase", from = "FlatFormation")]
 pub enum Formation {
     /// The node tries to form a cluster. The nodes in `missing` have not answered yet.

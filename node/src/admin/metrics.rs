@@ -48,7 +48,7 @@ pub(crate) fn render(status: &NodeStatus, counters: &Counters, rpcs_left_out: u6
 }
 
 fn render_identity(page: &mut Page, status: &NodeStatus) {
-    let cluster = status.cluster_id.map(|id| id.to_string()).unwrap_or_default();
+    let cluster = status.cluster_id.map_or_default(|id| id.to_string());
     let raft_id = status.raft_id.to_string();
     let labels = [
         ("id", status.id.as_str()),

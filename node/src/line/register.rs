@@ -36,7 +36,7 @@ impl Clients {
     ) -> ListedConnection {
         let facts = Arc::new(Mutex::new(ConnectedClient {
             port: "line".to_owned(),
-            address: address.map(|address| address.to_string()).unwrap_or_default(),
+            address: address.map_or_default(|address| address.to_string()),
             user: session.user().map(str::to_owned),
             since_ms: session.now_us() / 1_000,
             ..ConnectedClient::default()

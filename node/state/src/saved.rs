@@ -193,11 +193,7 @@ impl SavedState {
                 return Ok((key, None));
             }
             let known = self.consumers.get(&key);
-            let previous = || {
-                known
-                    .map(|kept| kept.bytes(|of| of.encode(PACKED_FORMAT)))
-                    .unwrap_or_default()
-            };
+            let previous = || known.map_or_default(|kept| kept.bytes(|of| of.encode(PACKED_FORMAT)));
             Ok((key, Some(MaybeDecoded::Encoded(patch::read(reader, previous)?))))
         })?;
         Ok(SegmentChanges {

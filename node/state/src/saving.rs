@@ -12,6 +12,7 @@ use crate::{
     delta::{DeltaSum, SumPurpose},
     index::GrowingSegment,
     jobs::Jobs,
+    journal::Changes,
     mutant::{self, Mutant},
     now::Format,
     topic::EncodingBaseline,
@@ -196,9 +197,10 @@ impl State {
                 schedules: self.schedules.by_name.take_changes(),
                 leader_tasks: self.streams.tasks.by_name.take_changes(),
                 long_ids,
-                consumers: Some(self.consumers.take_changes())
-                    .filter(|_| self.format.at_least(3))
-                    .unwrap_or_default(),
+                consumers: match self.consumers.take_changes() {
+                    changes if self.format.at_least(3) => changes,
+                    _ => Changes::default(),
+                },
                 topics: topics.changes,
             },
             contents: SegmentContents {

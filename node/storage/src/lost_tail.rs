@@ -46,7 +46,7 @@ impl LostTail {
     pub(crate) fn encode(lost: Option<Self>) -> [u8; Self::BYTES] {
         let words = lost.map_or([0; 4], |lost| [1, lost.from, lost.last.0, lost.last.1]);
         let mut out = [0; Self::BYTES];
-        for (place, word) in out.chunks_exact_mut(8).zip(words) {
+        for (place, word) in out.as_chunks_mut::<8>().0.iter_mut().zip(words) {
             place.copy_from_slice(&word.to_le_bytes());
         }
         out

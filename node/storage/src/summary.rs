@@ -84,7 +84,9 @@ pub(crate) fn read(
 ) -> Option<SegmentScan> {
     let bytes = read_summary_body(disk, dir, segment)?;
     let mut pairs = bytes
-        .chunks_exact(16)
+        .as_chunks::<16>()
+        .0
+        .iter()
         .map(|pair| (u64_at(pair, 0), u64_at(pair, 8)));
     let (end, (len_bytes, count)) = (pairs.next()?, pairs.next()?);
     if end != (next.base_index, next.prefix_hash) || len_bytes > file_bytes {

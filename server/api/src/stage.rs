@@ -123,9 +123,7 @@ impl Picture {
                 is_outdated: !node.live,
                 note: note(node, state),
                 remark: match log {
-                    Some(log) => reference
-                        .map(|other| difference(other, log, node.live))
-                        .unwrap_or_default(),
+                    Some(log) => reference.map_or_default(|other| difference(other, log, node.live)),
                     None => without_log(node, state),
                 },
                 has_doomed: log
@@ -134,7 +132,7 @@ impl Picture {
                 is_behind: log
                     .zip(reference)
                     .is_some_and(|(log, other)| other.entries_behind(log) > 0),
-                slots: log.map(|log| logs.slots(log, reference)).unwrap_or_default(),
+                slots: log.map_or_default(|log| logs.slots(log, reference)),
                 suspicion: suspicion(node, nodes, &links),
             }
         };

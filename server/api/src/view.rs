@@ -34,7 +34,7 @@ pub const HEARTBEAT_MS: u64 = 1_000;
 
 /// The state of a node's process, as the gateway knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(!try_from))]
 #[serde(tag = "state", rename_all = "lowercase", try_from = "wire::FlatProcess")]
 pub enum ProcessState {
     /// The node does not run. The gateway does not know how it ended.
@@ -234,7 +234,7 @@ pub struct ClusterView {
 
 /// A frame that the gateway sends on the WebSocket `/live/cluster`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(!try_from))]
 #[serde(tag = "event", rename_all = "lowercase", try_from = "wire::FlatFrame")]
 pub enum LiveFrame {
     /// The whole view. This is the first frame on a connection. The gateway sends it again if the browser has fallen

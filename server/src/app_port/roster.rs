@@ -160,7 +160,7 @@ impl Roster {
         let counted = user
             .account
             .subscriptions
-            .fetch_update(Relaxed, Relaxed, |count| (count < max).then(|| count + 1));
+            .try_update(Relaxed, Relaxed, |count| (count < max).then(|| count + 1));
         if counted.is_err() {
             self.find_dead_sockets(&user.account, Some(mailbox));
             // The error is temporary, because a retry succeeds once the dead sockets are closed.
@@ -354,7 +354,7 @@ pub(super) fn client_info(who: &SocketIdentity) -> ClientInfo {
     ClientInfo {
         user: who.user.clone(),
         client: who.client.clone(),
-        conn_info: who.info.as_deref().map(to_embeddable_json).unwrap_or_default(),
+        conn_info: who.info.as_deref().map_or_default(to_embeddable_json),
     }
 }
 

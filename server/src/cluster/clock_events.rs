@@ -67,7 +67,7 @@ pub(super) fn clock_events_between(
             say(id, format!("{id} knows cluster time{bound}."), false);
         }
         (Some(ClockState::Synchronised), ClockState::Unsynchronised) if after.uptime_ms >= USUAL_START_MS => {
-            let reason = after.clock.reason.as_deref().map(str::trim).unwrap_or_default();
+            let reason = after.clock.reason.as_deref().map_or_default(str::trim);
             let text = if reason.is_empty() {
                 format!("{id} no longer knows cluster time.")
             } else {

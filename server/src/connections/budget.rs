@@ -158,7 +158,7 @@ impl Budget {
                 };
                 Some(reserved + bytes).filter(|all| self.bytes().saturating_sub(ignored) + all <= limit)
             };
-            if self.reserved.fetch_update(SeqCst, SeqCst, within).is_ok() {
+            if self.reserved.try_update(SeqCst, SeqCst, within).is_ok() {
                 return Reservation(self.clone(), bytes);
             }
             released.await;

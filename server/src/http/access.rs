@@ -104,7 +104,7 @@ pub(super) async fn check(
     let cookie = Cookie::new(&access.reach, source.visible_port());
     let tokens = credentials::tokens(
         request.headers(),
-        Some(&cookie).filter(|_| place != RequestOrigin::OtherOrigin),
+        (place != RequestOrigin::OtherOrigin).then_some(&cookie),
     );
     let has_token = !tokens.is_empty();
     let grant = tokens.iter().find_map(|token| {

@@ -1,7 +1,7 @@
 //! The routes that create, change, move and delete a group, and redrive or drop its dead letters.
 
 use axum::{Json, extract::State};
-use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 use wiber_client::{
     Consistency, GroupChanges, GroupConfig, GroupPolicy, GroupSetup, Letters, QUEUE_GROUP, ReadFrom,

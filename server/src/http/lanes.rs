@@ -1,7 +1,7 @@
 //! The routes that list the lanes of a queue or a group, and change the settings of one.
 
 use axum::{Json, extract::State};
-use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use wiber_protocol::{
     jobs::QUEUE_GROUP,
     lanes::{LISTED_LANES, LaneList},

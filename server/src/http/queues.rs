@@ -1,7 +1,7 @@
 //! The routes that declare, list, pause, purge and delete queues.
 
 use axum::{Extension, Json, extract::State, http::StatusCode};
-use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 use wiber_api::role::UserRole;
 use wiber_client::queue_removal::{self, RemovalError};

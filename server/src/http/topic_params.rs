@@ -1,6 +1,6 @@
 //! The queries and bodies of the requests that change a topic.
 
-use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use wiber_protocol::{
     line::{check_id, check_key},
     settings::{TopicChanges, TopicPolicy, Values},

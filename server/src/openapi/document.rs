@@ -1,6 +1,6 @@
 //! Assembles the OpenAPI document.
 
-use schemars::r#gen::SchemaSettings;
+use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 use wiber_api::{service::HISTORY_LIMIT, view};
 use wiber_protocol::status;
@@ -27,8 +27,8 @@ const LINKED_CONSTANTS: [(&str, usize); 8] = [
 
 /// Returns the document for `routes`.
 pub(super) fn document(routes: &[Route], security: &Security<'_>) -> Value {
-    let mut settings = SchemaSettings::draft2019_09();
-    schemas::SCHEMAS_PATH.clone_into(&mut settings.definitions_path);
+    let mut settings = SchemaSettings::draft2020_12();
+    settings.definitions_path = schemas::SCHEMAS_PATH.into();
     let mut generator = settings.into_generator();
     let mut paths = json!({});
     for route in routes {
@@ -36,7 +36,7 @@ pub(super) fn document(routes: &[Route], security: &Security<'_>) -> Value {
         operation["security"] = security.requirements(route).into();
         paths[&route.path][route.method.as_str().to_lowercase()] = operation;
     }
-    let mut named = json!(generator.take_definitions());
+    let mut named = json!(generator.take_definitions(true));
     named["Error"] = schemas::error();
     named["PlainError"] = schemas::plain_error();
     let mut document = json!({
@@ -49,24 +49,26 @@ pub(super) fn document(routes: &[Route], security: &Security<'_>) -> Value {
         "paths": paths,
         "components": {"schemas": named, "securitySchemes": security.schemes()},
     });
-    resolve_links(&mut document);
+    tidy_texts(&mut document);
     document
 }
 
-/// Replaces the rustdoc links in all texts: a constant by its value, another item by its name.
-fn resolve_links(value: &mut Value) {
+/// Makes plain paragraphs of all doc comments. A link to a constant becomes its value, and another link its name.
+fn tidy_texts(value: &mut Value) {
     match value {
-        Value::String(text) if text.contains("[`") => {
+        Value::String(text) if text.contains("[`") || text.contains('\n') => {
             for (name, number) in LINKED_CONSTANTS {
                 *text = text.replace(&format!("[`{name}`]"), &number.to_string());
             }
-            *text = text
+            let paragraphs: Vec<_> = text.split("\n\n").map(|lines| lines.replace('\n', " ")).collect();
+            *text = paragraphs
+                .join("\n\n")
                 .replace("[`Self::", "`")
                 .replace("[`", "`")
                 .replace("`]", "`");
         }
-        Value::Array(values) => values.iter_mut().for_each(resolve_links),
-        Value::Object(values) => values.values_mut().for_each(resolve_links),
+        Value::Array(values) => values.iter_mut().for_each(tidy_texts),
+        Value::Object(values) => values.values_mut().for_each(tidy_texts),
         _ => {}
     }
 }

@@ -114,7 +114,7 @@ impl<'a> Operation<'a> {
     pub(super) fn schema<T: JsonSchema>(&mut self) -> Value {
         // Convert the schema to an object, so that `true` becomes the equivalent `{}`. Some generators of clients
         // refuse the schema `true`.
-        json!(self.generator.subschema_for::<T>().into_object())
+        json!(self.generator.subschema_for::<T>().ensure_object())
     }
 
     /// Returns the schema of an object with the parameters that `T` reads.

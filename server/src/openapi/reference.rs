@@ -99,10 +99,7 @@ fn render_operation(route: &Route, document: &Value) -> String {
         ("Body", render_body(&operation["requestBody"], document)),
         ("Answer", description(&answers["303"])),
         ("Answer", render_body(&answers["200"], document)),
-        (
-            "Frames",
-            answers["101"].get("x-frames").map(type_name).unwrap_or_default(),
-        ),
+        ("Frames", answers["101"].get("x-frames").map_or_default(type_name)),
         (
             "Errors",
             render_each(errors, |(status, _)| {

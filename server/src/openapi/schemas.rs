@@ -1,6 +1,8 @@
 //! The schemas that are not derived from a Rust type: names, path variables and errors.
 
-use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
+use std::borrow::Cow;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Value, json};
 use wiber_api::service::NodeAction;
 use wiber_protocol::{
@@ -21,19 +23,18 @@ pub(crate) type MessageId = NameSchema<MAX_ID_BYTES>;
 pub(crate) type ScheduleName = NameSchema<{ MAX_TOPIC_BYTES + 1 + wiber_protocol::schedule::MAX_NAME_BYTES }>;
 
 impl<const MAX_BYTES: usize> JsonSchema for NameSchema<MAX_BYTES> {
-    fn is_referenceable() -> bool {
-        false
+    fn inline_schema() -> bool {
+        true
     }
 
-    fn schema_name() -> String {
-        format!("Word{MAX_BYTES}")
+    fn schema_name() -> Cow<'static, str> {
+        format!("Word{MAX_BYTES}").into()
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         // List the white-space characters explicitly, because `\s` matches different characters in different languages.
         let pattern = r"^[^\u0000-\u0020\u007f-\u00a0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000]+$";
-        let schema = json!({"type": "string", "minLength": 1, "maxLength": MAX_BYTES, "pattern": pattern});
-        serde_json::from_value(schema).expect("this is a schema")
+        json_schema!({"type": "string", "minLength": 1, "maxLength": MAX_BYTES, "pattern": pattern})
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reads the settings of groups and topics from the body of a request. Their keys, ranges and descriptions come from
 //! the tables in [`wiber_protocol::settings`].
 
-use schemars::schema::Schema;
+use schemars::Schema;
 use wiber_protocol::settings::{Field, Kind, Value, Values};
 
 use super::{ApiError, Params};
@@ -57,21 +57,20 @@ pub(crate) fn read(params: &Params, defaults: Values) -> Result<Values, ApiError
 }
 
 /// Adds the minimum and the maximum of each numeric setting in `fields` to the JSON schema `changes`.
-#[expect(clippy::cast_precision_loss, reason = "the ends of the ranges are small")]
-pub(crate) fn schema(changes: Schema, fields: &[Field]) -> Schema {
-    let mut changes = changes.into_object();
-    changes.metadata = None;
+pub(crate) fn schema(mut changes: Schema, fields: &[Field]) -> Schema {
+    changes.remove("description");
     for field in fields {
-        let range = match &field.kind {
-            Kind::Number(_, range) => (Some(*range.start() as f64), Some(*range.end() as f64)),
-            Kind::Limit(_) => (Some(1.0), None),
-            Kind::Share => (Some(0.0), Some(1.0)),
+        let (minimum, maximum) = match &field.kind {
+            Kind::Number(_, range) => (*range.start(), Some(*range.end())),
+            Kind::Limit(_) => (1, None),
+            Kind::Share => (0, Some(1)),
             _ => continue,
         };
-        if let Some(Schema::Object(property)) = changes.object().properties.get_mut(field.name) {
-            let number = property.number();
-            (number.minimum, number.maximum) = range;
+        let property = changes.pointer_mut(&format!("/properties/{}", field.name));
+        if let Some(property) = property.and_then(serde_json::Value::as_object_mut) {
+            property.insert("minimum".to_owned(), minimum.into());
+            property.extend(maximum.map(|maximum| ("maximum".to_owned(), maximum.into())));
         }
     }
-    changes.into()
+    changes
 }

@@ -134,8 +134,7 @@ pub(super) async fn open(
     let revoked = request
         .extensions
         .get::<Grant>()
-        .map(|grant| grant.revoked.clone())
-        .unwrap_or_default();
+        .map_or_default(|grant| grant.revoked.clone());
     let events = events
         .take_until(revoked.cancelled_owned())
         .take_until(sockets.closing.cancelled_owned());

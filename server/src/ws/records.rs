@@ -57,7 +57,7 @@ pub(super) struct RecordsQuery {
     log_index: Option<u64>,
     /// Sorts the records by publish time. The node holds each record back for up to this many milliseconds, so that
     /// earlier ones can still arrive.
-    #[schemars(range(min = 1, max = "MAX_ORDER_MS"))]
+    #[schemars(range(min = 1, max = u64::try_from(MAX_ORDER_MS).unwrap_or(u64::MAX)))]
     order: Option<u64>,
     /// First delivers the current value of each key, and then new records. Needs a single topic. Of the start
     /// parameters, only `from` is allowed; it resumes an earlier subscription.

@@ -136,7 +136,7 @@ pub(super) fn list(board: Board) -> AnyView {
         ),
         paragraph(
             "alarm",
-            memo(move || page().error.get().map(|error| error.detail).unwrap_or_default()),
+            memo(move || page().error.get().map_or_default(|error| error.detail)),
         ),
     ];
     let parts = vec![

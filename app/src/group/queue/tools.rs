@@ -115,9 +115,9 @@ pub(super) fn filter_toolbar(board: Board, has_jobs: Memo<bool>) -> AnyView {
         parts.extend([0, 1].map(|place| {
             let offered = move || request(board, place, has_jobs.get()).filter(|_| is_applied());
             let words = text(move || {
-                offered()
-                    .map(|of| format!("{} {}{}", of.verb, of.name, text_if(of.verb == "run", " now")))
-                    .unwrap_or_default()
+                offered().map_or_default(|of| {
+                    format!("{} {}{}", of.verb, of.name, text_if(of.verb == "run", " now"))
+                })
             });
             button("word for-all", words, move || {
                 if let Some(request) = offered() {

@@ -75,7 +75,7 @@ impl Feed {
         let first = rest::load::<SearchPage>(Refresh::Never, move || path.clone());
         let feed = Self {
             topic,
-            window: RwSignal::new(first.value.get_untracked().map(Window::new).unwrap_or_default()),
+            window: RwSignal::new(first.value.get_untracked().map_or_default(Window::new)),
             tail: RwSignal::new(if place.follows_topic() {
                 Tail::Following
             } else {

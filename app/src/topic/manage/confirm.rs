@@ -112,7 +112,7 @@ fn form(topic: Topic, change: Change) -> AnyView {
             <h2 id="change">{format!("{title} {}", topic.name.get_value())}</h2>
             {fields}
             <div class="topic-consequence" role="status">
-                {note("", text(move || plan.get().map(|plan| plan.consequence).unwrap_or_default()))}
+                {note("", text(move || plan.get().map_or_default(|plan| plan.consequence)))}
                 {note("alarm", text(move || plan.get().err().unwrap_or_else(|| error.get())))}
                 {note("q small", upgrade.into())}
             </div>

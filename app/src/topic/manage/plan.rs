@@ -26,8 +26,7 @@ pub(super) struct Plan {
 pub(super) fn delete(topic: &TopicDetails) -> Plan {
     let delayed = topic
         .delayed
-        .map(|count| format!(", {} for later delivery", message_count_text(count)))
-        .unwrap_or_default();
+        .map_or_default(|count| format!(", {} for later delivery", message_count_text(count)));
     Plan {
         method: "DELETE",
         path: "",
@@ -85,9 +84,7 @@ pub(super) fn settings(topic: Option<&TopicDetails>, new: &TopicPolicy) -> Plan 
     if body.is_empty() {
         body.insert("description".to_owned(), new.description.clone().into());
     }
-    let mut sentences = topic
-        .map(|topic| data_loss_warnings(topic, new))
-        .unwrap_or_default();
+    let mut sentences = topic.map_or_default(|topic| data_loss_warnings(topic, new));
     if sentences.is_empty() {
         sentences.push("No message is deleted now.".to_owned());
     }

@@ -104,7 +104,7 @@ impl Composer {
             self.pasted.set(record.text.clone());
         }
         self.key.set(record.key.clone().unwrap_or_default());
-        self.ttl.set(record.ttl_ms.map(exact_span).unwrap_or_default());
+        self.ttl.set(record.ttl_ms.map_or_default(exact_span));
         // Copy only the plain header lines. Only NATS clients can publish the other parts of a header block.
         let lines = header_lines(&record.line.clone().into());
         self.headers.set(lines.clone());

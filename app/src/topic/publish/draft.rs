@@ -73,12 +73,8 @@ impl Draft {
             check_key(&self.key).map_err(refused)?;
         }
         check_headers(&self.headers).map_err(refused)?;
-        let ttl_ms = parse_span("time to live", &self.ttl)?
-            .map(|ms| ms.to_string())
-            .unwrap_or_default();
-        let delay_ms = parse_span("delay", &self.delay)?
-            .map(|ms| ms.to_string())
-            .unwrap_or_default();
+        let ttl_ms = parse_span("time to live", &self.ttl)?.map_or_default(|ms| ms.to_string());
+        let delay_ms = parse_span("delay", &self.delay)?.map_or_default(|ms| ms.to_string());
         let http_headers = to_http_headers(&self.headers);
         let count = bodies.len();
         let request = |(number, body): (usize, Vec<u8>)| {

@@ -68,9 +68,7 @@ impl Outbox {
         let duplicates = self.stored.iter().filter(|one| one.duplicate).count() as u64;
         let new = count_with_noun(self.stored.len() as u64 - duplicates, "message", "messages");
         let offset = self.stored.last().and_then(|last| last.offset);
-        let at = offset
-            .map(|offset| format!(" at offset {}", group_digits(offset)))
-            .unwrap_or_default();
+        let at = offset.map_or_default(|offset| format!(" at offset {}", group_digits(offset)));
         match (self.stored.len(), duplicates) {
             (_, 0) if offset.is_none() => format!("Stored {new} for later delivery."),
             (1, 0) => format!("Published{at}."),

@@ -150,7 +150,7 @@ impl OutputBudget {
 
     fn try_add(&self, bytes: usize, max_bytes: usize) -> bool {
         let within = |reserved: usize| Some(reserved + bytes).filter(|all| self.bytes() + all <= max_bytes);
-        self.reserved.fetch_update(Relaxed, Relaxed, within).is_ok()
+        self.reserved.try_update(Relaxed, Relaxed, within).is_ok()
     }
 
     /// Reserves `bytes` if the budget has enough free memory. Only a small reservation is allowed to overtake readers

@@ -136,7 +136,7 @@ impl Lamport {
         let own = self
             .shared
             .value
-            .fetch_update(Relaxed, Relaxed, next)
+            .try_update(Relaxed, Relaxed, next)
             .unwrap_or_else(|own| own);
         self.count_if_not_later(seen, self.shared.await_reserved(own.max(seen) + 1))
     }

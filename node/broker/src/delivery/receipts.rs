@@ -23,11 +23,7 @@ pub struct ReceiptText {
 
 impl Replica {
     pub(crate) fn receipts(&self, topic: &str, group: &str) -> Receipts {
-        let cluster = self
-            .links
-            .cluster_id()
-            .map(|id| id.to_string())
-            .unwrap_or_default();
+        let cluster = self.links.cluster_id().map_or_default(|id| id.to_string());
         let hash = blake3::hash([&cluster, topic, group].join(" ").as_bytes());
         let tag = hash.as_bytes()[..6]
             .iter()

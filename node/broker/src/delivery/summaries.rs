@@ -99,7 +99,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 /// Describes a consumer and counts its backlog. Returns `None` if the consumer is deleted. Reuses the count in `before` if
 /// neither the topic nor the consumer has changed.
 async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<ConsumerStats> {
-    let known = before.row(&key).map(|row| row.backlog).unwrap_or_default();
+    let known = before.row(&key).map_or_default(|row| row.backlog);
     let (mut line, mut backlog, definition, newest_below, cancelled) = {
         let state = replica.state.read();
         let consumer = state.consumers.get(&key)?;
@@ -278,8 +278,7 @@ impl Replica {
                 filters: definition.filters.iter().map(ToString::to_string).collect(),
                 is_push: definition.is_push,
                 pending: consumer.pending_count(),
-                max_pending: Some(definition.max_pending)
-                    .filter(|_| definition.ack_policy != AckPolicy::None),
+                max_pending: (definition.ack_policy != AckPolicy::None).then_some(definition.max_pending),
             }),
             ..report
         })

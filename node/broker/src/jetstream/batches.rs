@@ -111,8 +111,7 @@ impl Batches {
         );
         let (mut drafts, mut bytes, mut body_bytes) = own
             .remove(&name)
-            .map(|batch| (batch.drafts, batch.bytes, batch.body_bytes))
-            .unwrap_or_default();
+            .map_or_default(|batch| (batch.drafts, batch.bytes, batch.body_bytes));
         self.bytes -= bytes;
 
         if needs_newer_api(&draft.block) {

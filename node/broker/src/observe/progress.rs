@@ -386,8 +386,7 @@ impl RatesAndTimers {
     /// Returns the attempt counters for the current streak of failures. All counters are 0 if there is no streak.
     fn failure_streak(&self) -> AttemptTotals {
         self.failing
-            .map(|(_, before)| attempts_between(&before, &self.attempts))
-            .unwrap_or_default()
+            .map_or_default(|(_, before)| attempts_between(&before, &self.attempts))
     }
 
     /// Finds what is wrong with the group. Leaves out a problem that is only the consequence of another problem.

@@ -200,8 +200,7 @@ impl ChatReader {
         let topic = state.topics.existing(&self.name);
         topic
             .filter(|topic| topic.created_index == self.created_index)
-            .map(read)
-            .unwrap_or_default()
+            .map_or_default(read)
     }
 
     /// Returns what [`ChatView::keys_of`] does.

@@ -196,6 +196,6 @@ impl Replica {
 
     /// Calls `look` with the topic `name` under the state's lock. Returns `T::default()` if the topic is unknown.
     fn inspect_topic<T: Default>(&self, name: &str, look: impl FnOnce(&Topic) -> T) -> T {
-        self.state.read().topics.get(name).map(look).unwrap_or_default()
+        self.state.read().topics.get(name).map_or_default(look)
     }
 }

@@ -245,7 +245,7 @@ impl Session {
             found => found,
         };
         self.check_keys(&key.topic, None)?;
-        let jobs = pulled.map(PulledJobs::into_jobs).unwrap_or_default();
+        let jobs = pulled.map_or_default(PulledJobs::into_jobs);
         increment_by(&self.counters().delivered, jobs.len());
         Ok(jobs)
     }

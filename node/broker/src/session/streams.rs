@@ -91,8 +91,7 @@ impl Session {
     pub fn followers(&self) -> Vec<Follower> {
         self.broker
             .replica()
-            .map(|replica| replica.followers())
-            .unwrap_or_default()
+            .map_or_default(|replica| replica.followers())
     }
 
     /// Returns the name of the leader that this node knows.
@@ -179,7 +178,7 @@ impl Stream<'_> {
     fn config(&self) -> Result<(StreamConfig, u64), ApiError> {
         let state = self.replica.state();
         let (stream, topic) = state.stream(self.name).ok_or(ApiError::NO_STREAM)?;
-        let settings = topic.settings().map(Into::into).unwrap_or_default();
+        let settings = topic.settings().map_or_default(Into::into);
         let config = StreamConfig::from_definition(&stream.definition).with_settings(&settings);
         Ok((config, stream.revision))
     }

@@ -252,10 +252,7 @@ impl Catalog {
     /// the list of these files.
     pub(super) fn base_key(cluster_id: ClusterId, base: Base, part: Option<usize>) -> String {
         let file = part.map_or_else(|| PARTS.to_owned(), |number| format!("{number:06}"));
-        let first = base
-            .pieces_from
-            .map(|first| format!("-{first}"))
-            .unwrap_or_default();
+        let first = base.pieces_from.map_or_default(|first| format!("-{first}"));
         format!(
             "{cluster_id}/base/{:020}-{}{first}/{file}",
             base.index, base.time_us

@@ -167,9 +167,7 @@ pub(super) async fn fetch_piece(
     cluster_id: ClusterId,
     (after, checksum): (u64, Option<u32>),
 ) -> anyhow::Result<Fetched> {
-    let checksum = checksum
-        .map(|checksum| format!("&checksum={checksum}"))
-        .unwrap_or_default();
+    let checksum = checksum.map_or_default(|checksum| format!("&checksum={checksum}"));
     let path = format!("/backup/entries?cluster_id={cluster_id}&after={after}{checksum}");
     let mut refusals = Vec::new();
     // Keep the index in range, because the list of nodes may have changed since the last call.

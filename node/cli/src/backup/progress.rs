@@ -119,7 +119,7 @@ impl Progress {
                 .bases
                 .iter()
                 .find_map(|(base, files)| files.contains_key(key).then_some(*base));
-            broken.map(|base| catalog.remove_base(base)).unwrap_or_default()
+            broken.map_or_default(|base| catalog.remove_base(base))
         });
         while let Some(base) = catalog.newest_base()
             && let Some(fault) = catalog.find_base_fault(store, base).transpose()

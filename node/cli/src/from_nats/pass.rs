@@ -329,7 +329,7 @@ fn consumer_position(consumer: &Consumer, state: Option<&ConsumerState>) -> Sour
                 .iter()
                 .take(usize::try_from(again + 1).unwrap_or(usize::MAX))
                 .next_back();
-            let wait = wait.or(Some(&consumer.config["ack_wait"]).filter(|_| began_ns > now_ns));
+            let wait = wait.or((began_ns > now_ns).then_some(&consumer.config["ack_wait"]));
             let due_ns = wait
                 .and_then(serde_json::Value::as_u64)
                 .map_or(0, |ns| began_ns + u128::from(ns));

@@ -14,7 +14,7 @@ pub enum ResultError {
     #[error("no result came in time: {0}")]
     TimedOut(String),
     /// The job is a dead letter. Contains the job's last error, if a worker reported an error.
-    #[error("the job is dead{}", .0.as_ref().map(|error| format!(": {error}")).unwrap_or_default())]
+    #[error("the job is dead{}", .0.as_ref().map_or_default(|error| format!(": {error}")))]
     Dead(Option<String>),
     /// The job was cancelled or purged, or its dead letter was dropped.
     #[error("the job was cancelled")]

@@ -77,7 +77,7 @@ impl Watcher {
         if let Some(replica) = self.host.replica() {
             self.messages.clear();
             let end = replica.log().last().map_or(0, |(_, index)| index + 1);
-            let topics = self.host.status().map(|status| status.topics).unwrap_or_default();
+            let topics = self.host.status().map_or_default(|status| status.topics);
             let stored = topics
                 .iter()
                 .find(|topic| topic.name == TOPIC)

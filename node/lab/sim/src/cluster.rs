@@ -134,7 +134,7 @@ impl Cluster {
         self.start_unwatched();
         let cluster = self.clone();
         tokio::spawn(async move {
-            for look in 0_u64.. {
+            for look in 0..u64::MAX {
                 tokio::time::sleep(ORACLE_CHECK_INTERVAL).await;
                 cluster.run_oracle_checks();
                 cluster.check_clocks(look.is_multiple_of(CHECKS_PER_CLOCK_CHECK));

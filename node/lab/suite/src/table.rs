@@ -33,7 +33,7 @@ pub(super) fn render(results: &Results) -> String {
                 .is_met()
                 .map_or("", |met| if met { "yes" } else { "NO" })
                 .to_owned(),
-            figure.floor_ratio.map(format_number).unwrap_or_default(),
+            figure.floor_ratio.map_or_default(format_number),
             figure.note.clone(),
         ]
     });

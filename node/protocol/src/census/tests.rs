@@ -26,10 +26,7 @@ fn census(answers: &[&str]) -> Census {
 fn assert_choice(answers: &[&str], expected: &str, progress: Progress) {
     let census = census(answers);
     let found = match census.choice() {
-        Ok(choice) => format!(
-            "chose {}",
-            choice.map(|choice| choice.cluster_id).unwrap_or_default()
-        ),
+        Ok(choice) => format!("chose {}", choice.map_or_default(|choice| choice.cluster_id)),
         Err(doubt) => doubt.to_string(),
     };
     assert!(found.contains(expected), "{found}");

@@ -191,7 +191,7 @@ pub struct Conversation {
 
 /// A conversation's newest message, or its beginning.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(!from))]
 #[serde(from = "LastMessageJson")]
 #[non_exhaustive]
 pub struct LastMessage {

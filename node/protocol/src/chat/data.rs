@@ -225,15 +225,12 @@ impl Serialize for Data {
 
 #[cfg(feature = "schema")]
 impl schemars::JsonSchema for Data {
-    fn schema_name() -> String {
-        "MessageData".to_owned()
+    fn schema_name() -> Cow<'static, str> {
+        "MessageData".into()
     }
 
-    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::schema::Schema {
-        let mut schema = schemars::schema::SchemaObject::default();
-        schema.metadata().description =
-            Some("Any JSON value. A text is a string, and bytes are a string in base64.".to_owned());
-        schema.into()
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({"description": "Any JSON value. A text is a string, and bytes are a string in base64."})
     }
 }
 

@@ -38,14 +38,12 @@ impl<'de> Deserialize<'de> for Json {
 
 #[cfg(feature = "schema")]
 impl schemars::JsonSchema for Json {
-    fn schema_name() -> String {
-        "AnyJson".to_owned()
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "AnyJson".into()
     }
 
-    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::schema::Schema {
-        let mut schema = schemars::schema::SchemaObject::default();
-        schema.metadata().description = Some("Any JSON value.".to_owned());
-        schema.into()
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({"description": "Any JSON value."})
     }
 }
 

@@ -18,9 +18,9 @@ pub const MAX_KEEP_DONE_MS: u64 = 3_650 * 86_400_000;
 
 /// A number from 0 to 1, exact to a thousandth.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(transparent))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline))]
 #[serde(from = "f64", into = "f64")]
-pub struct Share(#[cfg_attr(feature = "schema", schemars(with = "f64"))] pub(super) u16);
+pub struct Share(pub(super) u16);
 
 impl Share {
     pub const ZERO: Self = Self(0);

@@ -44,7 +44,7 @@ impl Responder<'_> {
 
     pub(super) fn note_refusing(&mut self, Refusing(outage): Refusing) {
         match self.session.note_user_outage(outage) {
-            Ok(()) => self.out.extend(Refusing::NOTED.bytes().chain([b'\n'])),
+            Ok(()) => self.out.extend(Refusing::NOTED.bytes().chain(*b"\n")),
             Err(error) => refusals::write_access_error(error, &mut self.out),
         }
     }

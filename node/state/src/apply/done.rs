@@ -346,7 +346,7 @@ impl State {
     ) -> bool {
         let (mut ended, mut is_complete) = (Vec::new(), true);
         let group = owner.and_then(|key| self.consumers.get(key));
-        let in_use = group.map(Consumer::letters_in_use).unwrap_or_default();
+        let in_use = group.map_or_default(Consumer::letters_in_use);
         while let Some(topic) = self.topics.get(name).filter(|topic| topic.deletes_done())
             && let Some(offset) = topic.next_stored(*next)
         {

@@ -284,7 +284,12 @@ pub(crate) fn dedup_key(record: &Record, scope: u64) -> Key {
         &scope_bytes,
     ];
     let hash = hash_parts(&parts[..if scope > 0 { 5 } else { 3 }]);
-    let mut words = hash.as_bytes().chunks_exact(8).map(le_bytes_to_u64);
+    let mut words = hash
+        .as_bytes()
+        .as_chunks::<8>()
+        .0
+        .iter()
+        .map(|word| u64::from_le_bytes(*word));
     let (first, second) = (words.next().unwrap_or(0), words.next().unwrap_or(0));
     match numbered {
         Some((_, number)) => [first, number | NUMBERED_FLAG],

@@ -159,8 +159,7 @@ impl Cards {
     pub(crate) fn cards_of_page(&self, key: PageKey) -> Vec<(Slot, Card)> {
         self.pages
             .get(&key)
-            .map(|page| page.cards(key.1).collect())
-            .unwrap_or_default()
+            .map_or_default(|page| page.cards(key.1).collect())
     }
 
     pub(crate) fn cards_in_range(

@@ -63,7 +63,7 @@ impl ClusterTime {
 
     /// Converts the replicated clock `clock_ms` to cluster time in Unix milliseconds, for an entry of `term`.
     pub(crate) fn date_ms(&self, term: u64, clock_ms: u64) -> u64 {
-        let guessed = Some(self.guessed_lead_ms).filter(|_| self.term != term && self.unsure_term == term);
+        let guessed = (self.term != term && self.unsure_term == term).then_some(self.guessed_lead_ms);
         clock_ms.saturating_add_signed(guessed.or(self.lead_ms).unwrap_or(0))
     }
 

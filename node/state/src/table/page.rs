@@ -36,7 +36,7 @@ impl Column {
         let (least, most) = distances.fold((i64::MAX, i64::MIN), |(least, most), value| {
             (least.min(value), most.max(value))
         });
-        let bits = u16::try_from(u64::BITS - most.abs_diff(least).leading_zeros()).expect("at most 64");
+        let bits = u16::try_from(most.abs_diff(least).bit_width()).expect("at most 64");
         Self {
             base: least.cast_unsigned(),
             step,

@@ -686,10 +686,7 @@ impl RandomLog {
             }),
             ..record(&key.dead_topic(), |extras| {
                 extras.key = row.and_then(|row| row.key()).map(Into::into);
-                let own = row
-                    .filter(|_| key.is_queue())
-                    .map(|row| row.terms)
-                    .unwrap_or_default();
+                let own = row.filter(|_| key.is_queue()).map_or_default(|row| row.terms);
                 extras.job_op = terms(own.priority, own.max_attempts.map(|max| max.get().into()));
             })
         })

@@ -170,7 +170,7 @@ fn describe(state: &State, name: &str) -> Vec<String> {
                 .map(|row| row.clock_ms + row.ttl_ms - now_ms);
             format!(
                 "{offset} {expiry:?} {:?}",
-                row.map(|row| (row.key(), row.terms)).unwrap_or_default()
+                row.map_or_default(|row| (row.key(), row.terms))
             )
         }));
     }

@@ -119,7 +119,7 @@ impl Topic {
             is_light: arrival.is_light,
             terms: DeliveryTerms::from_record(record),
             ends_key: extras.ends_key,
-            life: extras.timing().map(|timing| timing.life).unwrap_or_default(),
+            life: extras.timing().map_or_default(|timing| timing.life),
         });
         if let (Some(key), Some(keep), false) = (&extras.key, keep, arrival.sweeps_key) {
             let keep = keep.max(table.version_count(key).saturating_sub(MAX_DELETIONS_AT_ONCE));

@@ -84,8 +84,7 @@ pub fn known(host: &str) -> Vec<SocketAddr> {
     let (addresses, finished) = NAME_CACHE
         .lock()
         .get(host)
-        .map(|name| last(&name.borrow()))
-        .unwrap_or_default();
+        .map_or_default(|name| last(&name.borrow()));
     if finished.is_none_or(|at| at.elapsed() > CACHE_LIFETIME)
         && let Err(error) = start_lookup(host, resolve_with_system)
     {

@@ -124,10 +124,7 @@ impl Facts<'_> {
         let (story, term) = (self.story, self.story.result.term);
         let first = self.first_entry().filter(|_| has_flushed.is_some());
         let owner = first.and(story.result.winner.as_deref()).unwrap_or(&node.id);
-        let mut tail = self
-            .end_before(owner)
-            .map(|end| self.tail(end))
-            .unwrap_or_default();
+        let mut tail = self.end_before(owner).map_or_default(|end| self.tail(end));
         tail.extend(first.map(|index| EntryMark {
             index,
             term,

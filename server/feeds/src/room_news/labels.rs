@@ -57,7 +57,7 @@ impl RoomRows {
             let name = &*event.topic;
             let people = match &event.settings {
                 Some((person, _)) => vec![(**person).into()],
-                None => people_of(name).map(Vec::from).unwrap_or_default(),
+                None => people_of(name).map_or_default(Vec::from),
             };
             for person in people
                 .iter()

@@ -20,9 +20,7 @@ use crate::{faults, members, own_cluster::OwnCluster, reach::Grant, request::Gat
 /// Puts a `ClusterService` into the Leptos context, restricted to the role of the current request. If the request has a
 /// token, also puts the token's role into the context.
 pub(in crate::http) fn provide_service(gateway: &GatewayState) {
-    let extensions = use_context::<Parts>()
-        .map(|parts| parts.extensions)
-        .unwrap_or_default();
+    let extensions = use_context::<Parts>().map_or_default(|parts| parts.extensions);
     if let Some(grant) = extensions.get::<Grant>() {
         provide_context(grant.role);
     }

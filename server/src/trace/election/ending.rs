@@ -21,9 +21,7 @@ pub(super) fn steps(facts: &ElectionFacts<'_>, voted_us: i64) -> Vec<StepDraft> 
         facts.winner_event(EventKind::Commit),
     );
     let first_index = append.and_then(|append| append.first_index);
-    let entry = first_index
-        .map(|index| format!(", number {},", group_digits(index)))
-        .unwrap_or_default();
+    let entry = first_index.map_or_default(|index| format!(", number {},", group_digits(index)));
     let won_us = append.map_or(voted_us, |append| {
         facts.shifts.corrected_time(append).max(voted_us)
     });

@@ -15,8 +15,7 @@ pub(super) fn steps(facts: &ElectionFacts<'_>, acted_us: i64) -> Vec<StepDraft> 
     );
     let reason = facts
         .reason()
-        .map(|(node, reason)| format!(" {node} reports: {reason}."))
-        .unwrap_or_default();
+        .map_or_default(|(node, reason)| format!(" {node} reports: {reason}."));
     let heard_us = facts.last_heard_us().unwrap_or(acted_us).min(acted_us);
     let acts = |names, sentence, explanation| StepDraft::new(acted_us, names, sentence, explanation);
     match facts.cause {

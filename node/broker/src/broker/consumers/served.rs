@@ -209,7 +209,7 @@ impl NatsConsumer {
             .get(&self.key.topic)
             .filter(|_| !self.ended.is_cancelled())?;
         let consumer = match &own.local {
-            Some(local) => Some(local).filter(|_| stream.id == self.id),
+            Some(local) => (stream.id == self.id).then_some(local),
             None => state
                 .consumers
                 .get(&self.key)

@@ -20,6 +20,7 @@ use crate::{
 
 /// Checks an append or a heartbeat for conflicts. On `Ok`, the caller may pass it to the Raft engine. `Err` holds the
 /// response to send back instead.
+#[expect(clippy::result_large_err, reason = "the caller sends the response at once")]
 pub(crate) async fn check_append(
     replica: &Replica,
     append: &AppendRequest,

@@ -141,7 +141,7 @@ impl RateLimiter {
             let after = next_us.max(now_us) + self.interval_us;
             (after <= now_us + self.burst_us).then_some(after)
         };
-        self.next_us.fetch_update(Relaxed, Relaxed, give).is_ok()
+        self.next_us.try_update(Relaxed, Relaxed, give).is_ok()
     }
 }
 

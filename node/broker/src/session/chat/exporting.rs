@@ -95,9 +95,7 @@ impl Calls {
         let mut export = Export {
             replica: &replica,
             person,
-            own_chats: person
-                .map(|person| chats_of(&replica.state.read(), person))
-                .unwrap_or_default(),
+            own_chats: person.map_or_default(|person| chats_of(&replica.state.read(), person)),
             lines: Vec::from_iter(cursor.is_within_chat().then(|| RESUME_LINE.to_owned())),
             bytes: 0,
         };

@@ -84,7 +84,7 @@ impl Http {
         if let Some((_, checksum)) = upload {
             request = request.header(CHECKSUM_HEADER, checksum);
         }
-        let body = upload.map(|(body, _)| body.clone()).unwrap_or_default();
+        let body = upload.map_or_default(|(body, _)| body.clone());
         self.runtime.block_on(self.exchange(url, request.body(body)?))
     }
 

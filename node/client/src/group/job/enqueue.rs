@@ -11,7 +11,7 @@ const MAX_BATCH_CONTENT_BYTES: usize = MAX_BATCH_BYTES / 2;
 
 /// Why [`Client::enqueue_many`] has stopped.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{}{error} ({} earlier jobs are stored)", .index.map(|at| format!("job {}: ", at + 1)).unwrap_or_default(), .stored.len())]
+#[error("{}{error} ({} earlier jobs are stored)", .index.map_or_default(|at| format!("job {}: ", at + 1)), .stored.len())]
 #[non_exhaustive]
 pub struct EnqueueError {
     /// The jobs that were stored before the error, in their order. After [`PublishError::Unknown`], up to 1,000 of the

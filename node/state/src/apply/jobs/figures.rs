@@ -31,7 +31,7 @@ impl State {
             // state, or if it runs again after its group was rewound.
             (DueSince::Stored | DueSince::Unknown, _) => None,
         };
-        event.waited = waited_ms.map(Durations::single).unwrap_or_default();
+        event.waited = waited_ms.map_or_default(Durations::single);
         self.jobs.add_to_statistics(number, card, &event, now);
         if let Some(seen) = seen {
             let queue = self.jobs.register(number).queue.clone();

@@ -407,8 +407,7 @@ impl State {
                 return Err(StepRefusal::TooManySignals);
             }
             None => StepPlan {
-                stage: Some(StepStage::Early { print })
-                    .filter(|_| !mutant::is_broken(Mutant::EarlySignalLost)),
+                stage: (!mutant::is_broken(Mutant::EarlySignalLost)).then_some(StepStage::Early { print }),
                 ..StepPlan::default()
             },
         };

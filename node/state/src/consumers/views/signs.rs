@@ -63,7 +63,7 @@ impl Consumer {
             .chain(isolated.first());
         let retry = due.find(|(due_ms, offset)| *due_ms <= now_ms || !self.pending()[offset].is_at_worker());
         Some(ProgressFigures {
-            attempts: readings.map(|(attempts, _)| attempts).unwrap_or_default(),
+            attempts: readings.map_or_default(|(attempts, _)| attempts),
             newest_start: readings.and_then(|(_, newest_start)| newest_start),
             oldest_delivery: (held.map(|(delivery, held)| (*delivery, held.offset)))
                 .chain(sent.map(|(offset, of)| (of.delivery, *offset)))

@@ -198,10 +198,7 @@ impl ChatView {
             // The key and the person of the last reaction that has counted. Their older ones follow it.
             let mut decided = Vec::new();
             while let Some(row) = state_row(&cursor).filter(|row| row.target == target) {
-                let names = cursor
-                    .row()
-                    .map(|(key, _)| split_offset(key).0)
-                    .unwrap_or_default();
+                let names = cursor.row().map_or_default(|(key, _)| split_offset(key).0);
                 match row.is_on {
                     _ if row.offset > self.last || names == decided => {}
                     None => {

@@ -96,7 +96,7 @@ fn side(topic: &str, person: &str) -> usize {
 impl Talk {
     fn at(&self, index: u64) -> Version {
         let found = self.versions.range(..=index).next_back();
-        found.map(|(_, version)| *version).unwrap_or_default()
+        found.map_or_default(|(_, version)| *version)
     }
 
     fn between(&self, after: u64, last: u64) -> impl DoubleEndedIterator<Item = (u64, &Message)> {

@@ -178,7 +178,7 @@ impl StepCommand {
             StepAction::Progress { .. } => !has_value && self.with == 0 && self.progress.is_some(),
         };
         ensure(fits && !self.receipt.is_empty(), USAGE_STEP)?;
-        let name = Some(&self.name).filter(|_| !matches!(self.action, StepAction::Progress { .. }));
+        let name = (!matches!(self.action, StepAction::Progress { .. })).then_some(&self.name);
         self.content_type
             .iter()
             .chain(name)

@@ -74,8 +74,7 @@ impl Program {
         let mut wire = self.clients.connect(&self.dice)?;
         let serial = job
             .serial()
-            .map(|serial| format!(" --serial {serial}"))
-            .unwrap_or_default();
+            .map_or_default(|serial| format!(" --serial {serial}"));
         let ahead = if asked == RequestKind::EndAhead {
             " --ahead"
         } else {

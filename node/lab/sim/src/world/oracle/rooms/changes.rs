@@ -187,7 +187,8 @@ impl Channel {
                 Some(self.now.seats.insert(person.to_string(), seat) != Some(seat))
             }
             ChatChange::Leave { person } => {
-                Some(self.now.seats.remove(&**person).is_some()).filter(|_| !self.is_deleting)
+                let had_seat = self.now.seats.remove(&**person).is_some();
+                (!self.is_deleting).then_some(had_seat)
             }
             ChatChange::Block {
                 blocker, holds: true, ..
