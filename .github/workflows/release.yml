@@ -28,7 +28,7 @@ jobs:
       - uses: actions/setup-python@v6
         with: { python-version: "3.11" }
       - uses: actions/setup-node@v6
-        with: { node-version: 24 }
+        with: { node-version: 26 }
       - if: runner.os == 'Linux'
         uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none }
@@ -61,8 +61,8 @@ jobs:
       - uses: actions/setup-python@v6
         with: { python-version: "3.11" }
       - uses: actions/setup-node@v6
-        # Trusted publishing needs npm 11.5.1. `registry-url` would add a dummy token, which check-npm takes for a login.
-        with: { node-version: "^24.5" }
+        # `registry-url` would add a dummy token, which check-npm takes for a login.
+        with: { node-version: 26 }
       - uses: actions/download-artifact@v7
         with: { pattern: bundle-*, path: target/bundles, merge-multiple: true }
       - run: pip install -r node/package/requirements.txt

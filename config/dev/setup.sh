@@ -2,10 +2,10 @@
 # Provides what every command needs: Rust, a C compiler, Node and Python. A command checks these before it builds.
 
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/wiber/tools
-oldest_node=20
+oldest_node=26
 # npm's registry must have this Node for all four platforms: see `fetch_node`.
-node_version=22.23.3
-npm_version=10.9.3
+node_version=26.10.0
+npm_version=11.21.3
 python_version=3.12.7 python_release=20241016
 debian_libraries=lib/$(uname -m)-linux-gnu
 has_rust=""

@@ -9,7 +9,6 @@ nats_py_version=2.17.0
 nats_server_version=2.15.1
 oldest_python=3.10
 newest_python=3.15
-newest_node=26
 oldest_glibc=2.28
 libgcc_version=16.2.0
 patchelf_version=0.19.2

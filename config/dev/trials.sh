@@ -52,22 +52,15 @@ frameworks() {
 }
 
 node_frameworks() {
-  local version home
   need_npm
   step node-frameworks "Installing the frameworks for Node" npm ci --prefix node/sdk/frameworks --ignore-scripts --no-audit --no-fund
   step typescript "Compiling the TypeScript library" build_typescript
   step typescript-frameworks "Compiling its tests with frameworks" node/sdk/node_modules/.bin/tsc --project node/sdk/frameworks
-  for version in $oldest_node $newest_node; do
-    home=$tools/node-$version
-    need_conda "node-$version" "$home" "nodejs=$version"
-    step "node-$version" "Testing the library with Node $version" \
-      env PATH="$home/bin:$binaries:$PATH" node --test --test-concurrency 1 \
-      node/sdk/build/{library,jobs,tasks,declarations,processes}.test.mjs node/sdk/frameworks/build/frameworks/frameworks.test.mjs
-  done
+  step node-tests "Testing the library in the frameworks" \
+    env PATH="$binaries:$PATH" node --test node/sdk/frameworks/build/frameworks/frameworks.test.mjs
   need_test_programs
   need_library_tools
-  step orms "Running the outbox's recipes with four ORMs" \
-    env PATH="$home/bin:$PATH" pytest --quiet -rs -p no:cacheprovider node/sdk/tests/trial_orms.py
+  step orms "Running the outbox's recipes with four ORMs" pytest --quiet -rs -p no:cacheprovider node/sdk/tests/trial_orms.py
 }
 
 python_frameworks() {
@@ -179,9 +172,7 @@ excused() {
 released_typescript_tests() {
   local titles
   titles=$(excused "$1" typescript | sed 's/[][\\.*+?^$(){}|/]/\\&/g' | paste -sd '|' -)
-  # Node 20 has no option that skips a test, so the pattern matches every other title. It must not match the name of the
-  # root of all tests, because newer versions would then run everything.
-  (cd "$1/../.." && PATH="$binaries:$PATH" node --test --test-name-pattern "^(?!($titles|<root>)\$)" "${@:2}" node/sdk/build/*.test.mjs)
+  (cd "$1/../.." && PATH="$binaries:$PATH" node --test --test-skip-pattern "^($titles)\$" "${@:2}" node/sdk/build/*.test.mjs)
 }
 
 # Two files are no tests of the libraries: `test_manual.py` installs the release's packages by its manual, and

@@ -69,7 +69,7 @@ export class Device extends Socket {
   async history(channel: string): Promise<Publication[] | Denied> {
     const saw = this.ledger.seat(channel, this.person.name)?.watch('history', 'hst');
     const all: Publication[] = [];
-    for (let more = true; more; ) {
+    for (let more = true; more;) {
       const before = all[0]?.offset;
       const page = await this.#whileOnline<{ publications: Publication[]; more: boolean }>('history', {
         channel,

@@ -26,7 +26,7 @@ async function check(job: wiber.JobHandle<Result>): Promise<void> {
 }
 
 async function produce(): Promise<void> {
-  for (let number = 0; ; ) {
+  for (let number = 0; ;) {
     while (!existsSync(`round-${number}`)) await sleep(50);
     const id = `${me}.${number}`;
     try {

@@ -202,7 +202,7 @@ export class Pages implements Follower {
       this.#next = next;
       // A reader who is at the oldest message must keep it, although newer ones have come.
       const most = this.timeline.isLookingBack ? shown.length + MAX_PAGE_MESSAGES : shown.length;
-      for (let count = 0; next.hasOlder && next.from > oldest && next.messages.length > count; ) {
+      for (let count = 0; next.hasOlder && next.from > oldest && next.messages.length > count;) {
         count = next.messages.length;
         if (count < most) await this.#extend(next, "older", limitFor(shown.length - count));
       }

@@ -3,7 +3,7 @@
 import type { Options } from "centrifuge";
 import type { Problem } from "./errors.mjs";
 
-/** The options of `connect`. Further ones go to `centrifuge`, such as `websocket` in Node 20. */
+/** The options of `connect`. Further ones go to `centrifuge`, such as `timeout`. */
 export interface ConnectOptions extends Partial<Omit<Options, "getToken">> {
   /** The gateway's port for users, such as `wss://chat.example.com/connection/websocket`. */
   url: string;

@@ -243,7 +243,7 @@ export class Cluster implements Asker {
 
   /** Repeats `attempt` until the timeout. */
   async retry<T>(attempt: () => Promise<T>, until?: Latch): Promise<T> {
-    for (const attempts = { beganMs: performance.now(), count: 0 }; ; ) {
+    for (const attempts = { beganMs: performance.now(), count: 0 }; ;) {
       try {
         return await attempt();
       } catch (error) {

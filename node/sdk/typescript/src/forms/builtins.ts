@@ -1,23 +1,20 @@
 /**
  * Loads Node's built-in modules and timers so that bundlers and test runners cannot replace them.
  *
- * Modules are loaded in two ways, because an ESM bundle has no `require`, and Node before 20.16 has no
- * `getBuiltinModule`. The real timers are needed because a test's fake timers would stall the connections.
+ * An ESM bundle has no `require`. The real timers are needed because a test's fake timers would stall the connections.
  */
 
-const builtin = (name: string) => process.getBuiltinModule?.(name);
-
-export const hooks: typeof import("node:async_hooks") = builtin("node:async_hooks") ?? require("node:async_hooks");
-export const crypto: typeof import("node:crypto") = builtin("node:crypto") ?? require("node:crypto");
-export const events: typeof import("node:events") = builtin("node:events") ?? require("node:events");
-export const fs: typeof import("node:fs") = builtin("node:fs") ?? require("node:fs");
-export const net: typeof import("node:net") = builtin("node:net") ?? require("node:net");
-export const os: typeof import("node:os") = builtin("node:os") ?? require("node:os");
-export const tls: typeof import("node:tls") = builtin("node:tls") ?? require("node:tls");
-export const loadHttp = (): typeof import("node:http") => builtin("node:http") ?? require("node:http");
-const perf: typeof import("node:perf_hooks") = builtin("node:perf_hooks") ?? require("node:perf_hooks");
-const timers: typeof import("node:timers") = builtin("node:timers") ?? require("node:timers");
-const util: typeof import("node:util") = builtin("node:util") ?? require("node:util");
+export const hooks = process.getBuiltinModule("node:async_hooks");
+export const crypto = process.getBuiltinModule("node:crypto");
+export const events = process.getBuiltinModule("node:events");
+export const fs = process.getBuiltinModule("node:fs");
+export const net = process.getBuiltinModule("node:net");
+export const os = process.getBuiltinModule("node:os");
+export const tls = process.getBuiltinModule("node:tls");
+export const loadHttp = () => process.getBuiltinModule("node:http");
+const perf = process.getBuiltinModule("node:perf_hooks");
+const timers = process.getBuiltinModule("node:timers");
+const util = process.getBuiltinModule("node:util");
 
 /**
  * Returns the real timer function, even if Jest, Vitest or Sinon has already installed fake timers. A fake timer

@@ -110,7 +110,7 @@ export class Children<Result = unknown> implements ChildCounts {
   }
 
   async *#pages(): AsyncGenerator<ChildFields[]> {
-    for (let from: number | null = 0; from !== null; ) {
+    for (let from: number | null = 0; from !== null;) {
       const page: Awaited<ReturnType<ReadChildren>> = await this.#read({ from });
       if (!page) throw new ResultMissing(`the children of ${this.#join} have gone with their parent`);
       yield page.children;

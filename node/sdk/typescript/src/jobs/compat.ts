@@ -87,7 +87,7 @@ export function failure({ topic, receipt }: Fields, text: string, rejects: boole
 
 /** Returns the job as the queue lists it, or nothing. */
 export async function findJob(cluster: Cluster, job: JobRef): Promise<Partial<ListedJob & { dead_offset: number }>> {
-  for (let before: number | undefined; ; ) {
+  for (let before: number | undefined; ;) {
     if (job.offset === undefined || job.cluster !== cluster.id) {
       const answer = await cluster.ask(line(["FIND", job.queue, job.id], { before }));
       const { is, offset } = answer.document<{ is: "stored" | "earlier" | "unknown" | JobState; offset?: number }>();

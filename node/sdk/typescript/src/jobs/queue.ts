@@ -360,7 +360,7 @@ export class Queue<Data = unknown, Result = unknown> {
     const { cluster } = this.client;
     const asking = { changes, reads: !changes, older: NO_OLDER_FORM, cluster: "" };
     try {
-      for (let next: Step["next"]; next !== null; ) {
+      for (let next: Step["next"]; next !== null;) {
         const step = (await cluster.ask(line(["SEARCH", this.name], { ...options, next }), asking)).document<Step>();
         [next, asking.cluster] = [step.next ?? null, cluster.id];
         yield step;

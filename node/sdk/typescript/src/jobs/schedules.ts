@@ -125,7 +125,7 @@ export class Schedules {
   async list(): Promise<Schedule[]> {
     const [hasRecords, all] = [await this.cluster.hasRecords(true), [] as Page["schedules"]];
     try {
-      for (let after: string | null | undefined; after !== null; ) {
+      for (let after: string | null | undefined; after !== null;) {
         const answer = await this.cluster.ask(line(["SCHEDULES"], { queue: hasRecords && this.queue, after }));
         const page = answer.document<Page>();
         all.push(...page.schedules);

@@ -401,7 +401,7 @@ export class Chat {
   async #eraseRows(command: string): Promise<Omit<Erased, "conversations">> {
     const counts = { rooms: 0, blocks: 0, messages: 0 };
     try {
-      for (let hasMore = true; hasMore; ) {
+      for (let hasMore = true; hasMore;) {
         const step = (await this.#change(command)).document<typeof counts & { more: boolean }>();
         for (const name of ["rooms", "blocks", "messages"] as const) counts[name] += step[name];
         hasMore = step.more;

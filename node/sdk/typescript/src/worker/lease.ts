@@ -376,7 +376,7 @@ export class Lease implements Run {
     }
     const result = resultOf(this.#job, this.#route.isTask, value);
     let older: compat.Finish | undefined;
-    for (let waitsSince = 0; ; ) {
+    for (let waitsSince = 0; ;) {
       const [{ receipt, topic }, further] = [this.delivery, this.#batch?.messages ?? []];
       try {
         const parts = further.map((of) => of.encode(of.id));

@@ -140,7 +140,7 @@ export class ClusterStepStore implements StepStore {
   async #store(name: string, options: string, parts: Part[], body: Encoded[1]): Promise<string> {
     const [{ lease, context }, title] = [this, `the step ${name} of ${this.title}`];
     await warnOfDroppedSuccessor(context.cluster.until(context.givingUp), lease.delivery, title, parts);
-    for (let unclear = 0; ; ) {
+    for (let unclear = 0; ;) {
       try {
         return await this.#write(options, parts, body);
       } catch (error) {
@@ -274,7 +274,7 @@ export class ClusterStepStore implements StepStore {
    */
   async #repeat<T>(request: () => Promise<T>, throwsFullDisk = false): Promise<T> {
     const { lease } = this;
-    for (let hasWarned = false; ; ) {
+    for (let hasWarned = false; ;) {
       // Skip `check` while the run lasts. It throws as soon as the handler is told to stop, but a step that has already
       // run must still be stored.
       if (this.isAnswered || !lease.isRunning) this.check();

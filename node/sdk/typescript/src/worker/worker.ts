@@ -278,7 +278,7 @@ export class Worker<Data = unknown, Result = unknown> {
       await cluster.retry(this.#beMember.bind(this, cluster.id), stopping);
     };
     let deniedSinceMs: number | undefined;
-    for (let problem = ""; !stopping.isSet; ) {
+    for (let problem = ""; !stopping.isSet;) {
       try {
         await stopping.race(attempt());
         [problem, deniedSinceMs] = ["", undefined];

@@ -1,12 +1,11 @@
 // The backend: the page's files, three routes and one task.
 
-import { fileURLToPath } from "node:url";
 import express from "express";
 import { Worker } from "wiber";
-import { check } from "./check.js";
-import { groups } from "./groups.js";
-import { message, queue } from "./task.js";
-import { token } from "./token.js";
+import { check } from "./check.ts";
+import { groups } from "./groups.ts";
+import { message, queue } from "./task.ts";
+import { token } from "./token.ts";
 
 const port = Number(process.env.PORT ?? 3000);
 
@@ -15,7 +14,7 @@ const server = express()
   .post("/token", token)
   .post("/groups", express.json(), groups)
   .post("/check", express.raw({ type: "*/*", limit: "1mb" }), check)
-  .use(express.static(fileURLToPath(new URL("../dist", import.meta.url))))
+  .use(express.static(`${import.meta.dirname}/../dist`))
   .listen(port, "127.0.0.1", (error) => {
     if (error) throw error;
     console.log(

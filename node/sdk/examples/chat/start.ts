@@ -1,13 +1,12 @@
 // Builds the page, and starts a Wiber cluster in the current folder and then the backend.
 // Ctrl-C ends both, and keeps the messages.
-// In production, run Wiber as a service, and server/main.js by itself.
+// In production, run Wiber as a service, and server/main.ts by itself.
 
-import { spawn } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { createInterface } from "node:readline";
-import { fileURLToPath } from "node:url";
 import { build } from "vite";
 
 const { PORT = "3000", WIBER_APP_PORT = "8000", NODE_DATA_ROOT = ".data" } = process.env;
@@ -22,34 +21,26 @@ const FLAGS = [
   `--app-check-secret-file=${CHECK_SECRET_FILE}`,
 ];
 
-/** @type {import("node:child_process").ChildProcess[]} */
-const children = [];
+const children: ChildProcess[] = [];
 let isStopping = false;
 
-/**
- * Starts a program in its own process group, so that Ctrl-C reaches only this script.
- * @param {string} program
- * @param {string[]} words
- */
-function start(program, words, env = process.env) {
+/** Starts a program in its own process group, so that Ctrl-C reaches only this script. */
+function start(program: string, words: string[], env = process.env) {
   const child = spawn(program, words, { env, detached: true, stdio: ["ignore", "pipe", "inherit"] });
   children.unshift(child);
   child.once("exit", (code) => stop(code ?? 1));
   return createInterface(child.stdout).on("line", console.log);
 }
 
-/**
- * Ends the backend first, because its running jobs need the cluster.
- * @param {number} exitCode
- */
-async function stop(exitCode) {
+/** Ends the backend first, because its running jobs need the cluster. */
+async function stop(exitCode: number) {
   if (isStopping) return;
   isStopping = true;
   process.exitCode = exitCode;
   for (const child of children) if (child.kill("SIGTERM")) await once(child, "exit");
 }
 
-await build({ root: fileURLToPath(new URL(".", import.meta.url)), logLevel: "warn" });
+await build({ root: import.meta.dirname, logLevel: "warn" });
 
 mkdirSync(NODE_DATA_ROOT, { recursive: true });
 if (!existsSync(CHECK_SECRET_FILE))
@@ -59,7 +50,7 @@ for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => s
 
 start("wiber", ["up", "--no-open", ...FLAGS]).on("line", (line) => {
   if (!line.startsWith("Nodes: ") || isStopping) return;
-  start(process.execPath, [fileURLToPath(import.meta.resolve("./server/main.js"))], {
+  start(process.execPath, [`${import.meta.dirname}/server/main.ts`], {
     WIBER_APP_SECRET_FILE: `${NODE_DATA_ROOT}/app.secret`,
     WIBER_APP_CHECK_SECRET_FILE: CHECK_SECRET_FILE,
     ...process.env,

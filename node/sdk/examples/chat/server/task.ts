@@ -1,17 +1,17 @@
 // The task that Wiber starts for each message: it waits, and then mails those who have not read the message.
 
-import { Chat, Queue } from "wiber";
+import { Chat, type MessageJob, Queue } from "wiber";
 import { peopleOf } from "wiber/conversation";
-import { answer } from "./assistant.js";
-import { ASSISTANT, isUser } from "./login.js";
-import { sendMail } from "./mail.js";
+import { answer } from "./assistant.ts";
+import { ASSISTANT, isUser } from "./login.ts";
+import { sendMail } from "./mail.ts";
 
 const MAIL_AFTER_MS = Number(process.env.MAIL_AFTER_MS ?? 30_000);
 
 const chat = new Chat();
 export const queue = new Queue("chat");
 
-export const message = queue.task("message", async (/** @type {import("wiber").MessageJob} */ sent, job) => {
+export const message = queue.task("message", async (sent: MessageJob, job) => {
   const { channel, offset, user } = sent;
   if (job.headers["wiber-quiet"] !== undefined) return;
   if (user !== ASSISTANT && peopleOf(channel)?.includes(ASSISTANT)) return answer(sent, job);
@@ -29,11 +29,10 @@ export const message = queue.task("message", async (/** @type {import("wiber").M
   }
 });
 
-/** @param {string} channel */
-async function* everybodyIn(channel) {
+async function* everybodyIn(channel: string) {
   const pair = peopleOf(channel);
   if (pair) return yield* new Set(pair);
-  let after;
+  let after: string | null = null;
   do {
     const page = await chat.participants(channel, { after });
     for (const { user } of page.items) yield user;

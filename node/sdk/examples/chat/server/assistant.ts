@@ -1,18 +1,14 @@
 // Answers a message to the user "assistant", and shows the answer while it grows.
 
 import { setTimeout as delay } from "node:timers/promises";
-import { Chat, defaultClient } from "wiber";
-import { ASSISTANT } from "./login.js";
+import { Chat, defaultClient, type Job, type MessageJob } from "wiber";
+import { ASSISTANT } from "./login.ts";
 
 const DRAFT_EVERY_MS = 200;
 
 const chat = new Chat();
 
-/**
- * @param {import("wiber").MessageJob} sent
- * @param {import("wiber").Job} job
- */
-export async function answer({ channel, offset }, job) {
+export async function answer({ channel, offset }: MessageJob, job: Job) {
   const question = await chat.message(channel, offset);
   if (typeof question?.data !== "string") return;
   const draft = { headers: { sender: ASSISTANT, "wiber-quiet": "true" }, ttlMs: 60_000 };
@@ -26,11 +22,8 @@ export async function answer({ channel, offset }, job) {
   job.publish(channel, text, { headers: { sender: ASSISTANT } }); // stored once, with the job's end
 }
 
-/**
- * Stands in for a language model. Call yours here.
- * @param {string} question
- */
-async function* askModel(question) {
+/** Stands in for a language model. Call yours here. */
+async function* askModel(question: string) {
   const reply = `You wrote ${question.length} characters. I am only a stand-in, but a real model would answer like this, word by word.`;
   for (const word of reply.split(/(?= )/)) yield await delay(80, word);
 }

@@ -2,8 +2,9 @@
 // participants, and this file decides who may change it.
 
 import { randomBytes } from "node:crypto";
+import type { Request, Response } from "express";
 import { Chat, conversation } from "wiber";
-import { isUser, userOf } from "./login.js";
+import { isUser, userOf } from "./login.ts";
 
 /** A group of this size accepts no further person. The page lists only one page of participants. */
 const MAX_PEOPLE = 100;
@@ -13,21 +14,15 @@ const GROUP = /^group\.[0-9a-f]{16}$/;
 const chat = new Chat();
 
 class Refusal extends Error {
-  /**
-   * @param {number} status
-   * @param {string} message
-   */
-  constructor(status, message) {
+  readonly status: number;
+
+  constructor(status: number, message: string) {
     super(message);
     this.status = status;
   }
 }
 
-/**
- * @param {import("express").Request} request
- * @param {import("express").Response} response
- */
-export async function groups(request, response) {
+export async function groups(request: Request, response: Response) {
   try {
     const me = userOf(request);
     if (!me) throw new Refusal(401, "Sign in first.");
@@ -39,28 +34,19 @@ export async function groups(request, response) {
   }
 }
 
-/** @param {unknown} title */
-function checkedTitle(title) {
+function checkedTitle(title: unknown) {
   if (typeof title === "string" && TITLE.test(title)) return title;
   throw new Refusal(400, "A group's name has 1 to 40 characters.");
 }
 
-/**
- * @param {string} owner
- * @param {unknown} title
- */
-async function create(owner, title) {
+async function create(owner: string, title: unknown) {
   const channel = `group.${randomBytes(8).toString("hex")}`;
   await chat.setRoomData(channel, { title: checkedTitle(title), owner });
   await chat.addParticipant(channel, owner);
   return channel;
 }
 
-/**
- * @param {string} me
- * @param {Record<string, unknown>} body
- */
-async function change(me, { action, channel, user, title }) {
+async function change(me: string, { action, channel, user, title }: Record<string, unknown>) {
   if (typeof channel !== "string" || !GROUP.test(channel)) throw new Refusal(400, "There is no such group.");
   const group = Object((await chat.conversation(channel, me))?.data);
   if (group.owner !== me) throw new Refusal(403, "Only the group's owner may do that.");
@@ -77,12 +63,7 @@ async function change(me, { action, channel, user, title }) {
   return channel;
 }
 
-/**
- * @param {string} me
- * @param {string} channel
- * @param {string} user
- */
-async function checkMayAdd(me, channel, user) {
+async function checkMayAdd(me: string, channel: string, user: string) {
   const [own, theirs] = await Promise.all([
     chat.conversation(channel, me),
     chat.conversation(conversation(me, user), user),
