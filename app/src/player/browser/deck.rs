@@ -118,7 +118,7 @@ fn slider(playback: Playback) -> AnyView {
             <span class="m qq">{text(move || to_the_second(live, start_ms))}</span>
             <p class="deck-event">
                 <i class="q">{since}</i>
-                <span role="status">{text(move || event.get().map(|event| event.text).unwrap_or_default())}</span>
+                <span role="status">{text(move || event.get().map_or_default(|event| event.text))}</span>
             </p>
             <span class="m qq">{text(move || to_the_second(live, end_ms))}</span>
         </div>

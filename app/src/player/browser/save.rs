@@ -31,11 +31,10 @@ pub(super) fn save_form(tape: OpenRecording) -> AnyView {
         let [from, to] = stretch.get_untracked();
         let name = format!("recording-{}.{EXTENSION}", tape.time_ms(to) / 1_000);
         let failure = save_file(&name, &tape.recording().export_frames(from..=to)).err();
-        error.set(
-            failure
-                .map(|_| "The browser could not save the file. Try a shorter stretch.".to_owned())
-                .unwrap_or_default(),
-        );
+        error
+            .set(failure.map_or_default(|_| {
+                "The browser could not save the file. Try a shorter stretch.".to_owned()
+            }));
     };
     view! {
         <span>"From "<span class="m">{time(0)}</span>{choose("start at this moment", 0)}</span>
