@@ -24,12 +24,7 @@ impl<'a> Authority<'a> {
     /// Writes the CA's certificate. Also writes a new key if the CA has none yet.
     pub(super) fn create(dir: &'a TlsDir) -> anyhow::Result<()> {
         if !dir.ca_key().exists() {
-            TempFile::write(
-                &dir.ca_key(),
-                &KeyPair::generate()?.serialize_pem(),
-                SECRET_FILE_MODE,
-            )?
-            .commit()?;
+            TempFile::write(&dir.ca_key(), &new_key()?.serialize_pem(), SECRET_FILE_MODE)?.commit()?;
         }
         let certificate = ca_params()?.self_signed(Self::open(dir)?.issuer.key())?;
         TempFile::write(&dir.ca(), &certificate.pem(), PUBLIC_FILE_MODE)?.commit()
@@ -68,7 +63,7 @@ impl<'a> Authority<'a> {
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
         params.use_authority_key_identifier_extension = true;
-        let pair = KeyPair::generate()?;
+        let pair = new_key()?;
         let cert = TempFile::write(
             &self.dir.node_cert(id),
             &params.signed_by(&pair, &self.issuer)?.pem(),
@@ -102,4 +97,9 @@ fn params(name: &str, hosts: Vec<String>, days: u64) -> anyhow::Result<Certifica
     params.not_before = now - Duration::from_hours(24);
     params.not_after = now + Duration::from_hours(24 * days);
     Ok(params)
+}
+
+/// The default of `rcgen` is P-384, which makes each handshake slower.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }

@@ -77,7 +77,9 @@ fn a_refused_file_changes_no_key_and_each_load_is_logged() {
         fs::write(rig.home.path("secret"), text).unwrap();
         wait_for(logged, TIMEOUT, || rig.home.log().contains(logged).then_some(()));
     };
-    let key = rcgen::KeyPair::generate().unwrap().public_key_pem();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .unwrap()
+        .public_key_pem();
     let (new, title) = (SECRET.to_uppercase(), "The public key of our login service");
 
     save(format!("{new}\n{title}\n{key}"), "line 2 looks like a note");
