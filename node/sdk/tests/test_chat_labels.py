@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 import wiber
-from chat_users import Gateway, User
+from chat_users import Gateway, User, await_format
 from conftest import Start
 from nodes import PATIENCE, Nodes
 
@@ -16,12 +16,14 @@ TALK = "dm:ada:bob"
 
 
 @pytest.fixture
-def gateway(own_node: Nodes, start: Start, tmp_path: Path) -> Gateway:
+def gateway(own_node: Nodes, chat: wiber.Chat, start: Start, tmp_path: Path) -> Gateway:
+    """Starts after the room is founded, or a user could still get the news of that."""
     return Gateway(own_node, start, tmp_path)
 
 
 @pytest.fixture
-def chat(own_node: Nodes, gateway: Gateway) -> Iterator[wiber.Chat]:
+def chat(own_node: Nodes) -> Iterator[wiber.Chat]:
+    await_format(own_node)
     with wiber.Client(own_node.addresses) as client:
         chat = wiber.Chat(client=client)
         for person in "ada", "bob":
