@@ -49,7 +49,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .for_operate("GET /api/chat/export", export)
         .summary("export_chats", "Export conversations and rooms")
         .details("Returns a page of the lines that `wiber chats export` writes.")
-        .errors(&[409])
+        .errors(&[400, 409])
         .for_operate("POST /api/chat/import", import)
         .summary("import_chats", "Import conversations and rooms")
         .details("Takes whole chats in the form of an export. Stores nothing if a line has a mistake.")
@@ -253,7 +253,7 @@ struct ChatImport {
     #[schemars(with = "Vec<AnyJson>")]
     lines: Vec<String>,
     /// Returns all mistakes, and stores nothing.
-    #[schemars(default)]
+    #[schemars(with = "Option<bool>")]
     dry_run: bool,
 }
 
