@@ -83,7 +83,7 @@ test("TypeScript 5 with CommonJS finds the types of each entry", async (t) => {
   const file = `${import.meta.dirname}/entries.ts`;
   const lines = entries
     .filter((entry) => !entry.endsWith(".json"))
-    .map((entry) => `export * from "wiber${entry.slice(1)}";`);
+    .map((entry, at) => `export * as entry${at} from "wiber${entry.slice(1)}";`);
   writeFileSync(file, lines.join("\n"));
   const options = "--noEmit --strict --module commonjs --target es2021 --types node".split(" ");
   const tsc = new Program(t, ["node", "frameworks/node_modules/typescript5/bin/tsc", ...options, file]);
