@@ -15,11 +15,9 @@ use wiber_api::{
 use crate::{
     live::use_live,
     markup::markup_signal,
-    message::{
-        links::{self, link},
-        replay::Player,
-    },
+    message::links::{self, link},
     past::{election_link, is_in_recording},
+    player::{deck::Deck, engine::Player, replay::slow_replay},
     prefix::prefixed,
     reactive::{derived, each_name, memo},
     rest::{Loaded, Refresh, load},
@@ -41,11 +39,12 @@ pub fn ElectionPage() -> impl IntoView {
         let query = term.get().map(|term| format!("?term={}", percent_encode(&term)));
         format!("/api/trace/election{}", query.unwrap_or_default())
     });
-    replay(term, loaded)
+    let (deck, page) = replay(term, loaded);
+    deck.above(vec![page])
 }
 
-/// Shows the `loaded` election. `term` is the term that the URL asks for.
-pub(crate) fn replay(term: Memo<Option<String>>, loaded: Loaded<ElectionTrace>) -> AnyView {
+/// Returns the deck and the page of the `loaded` election. `term` is the term that the URL asks for.
+pub(crate) fn replay(term: Memo<Option<String>>, loaded: Loaded<ElectionTrace>) -> (Deck, AnyView) {
     let (live, is_past) = (use_live(), is_in_recording());
     let story = memo(move || loaded.read(|trace| trace.story.clone()).unwrap_or_default());
     let elections = memo(move || loaded.value.get().unwrap_or_default().elections);
@@ -100,11 +99,14 @@ pub(crate) fn replay(term: Memo<Option<String>>, loaded: Loaded<ElectionTrace>) 
         has_logs.track();
         election_steps(&story.read(), &untrack(|| live.nodes()))
     });
-    let player = Player::new(
+    let (deck, step) = slow_replay(
         steps,
         memo(move || election_link(story.read().result.term).unwrap_or_default()),
+        prefixed("/"),
+        memo(|| None),
     );
-    view! {
+    let player = deck.player;
+    let page = view! {
         <Title text=title_text(move || format!("{} · Wiber", headline.try_get().unwrap_or_default())) />
         <div class="retold one-election">
             <div class="lede">
@@ -113,11 +115,11 @@ pub(crate) fn replay(term: Memo<Option<String>>, loaded: Loaded<ElectionTrace>) 
                 <p class="gloss">{gloss}</p>
             </div>
             <ErrorNote error=loaded.error.into() />
-            <div hidden=is_empty>{player.view(prefixed("/"), memo(|| None))}{steps_figure(story, player)}</div>
+            <div hidden=is_empty>{step}{steps_figure(story, player)}</div>
             {other_elections_list(elections)}
         </div>
-    }
-    .into_any()
+    };
+    (deck, page.into_any())
 }
 
 fn previous_next_links(story: Memo<ElectionStory>, elections: Memo<Vec<ElectionResult>>) -> AnyView {
@@ -150,9 +152,9 @@ fn step_links(story: Memo<ElectionStory>, player: Player) -> AnyView {
     each_name(numbers, move |number| {
         let index = number.parse().unwrap_or(1_usize) - 1;
         let label = derived(move || Some(story.read().steps.get(index)?.label.clone()));
-        let current = derived(move || (player.current.get() == index).then_some("step"));
+        let current = derived(move || (player.current() == index).then_some("step"));
         view! {
-            <a href=derived(move || player.href(index)) aria-current=current data-noscroll="">
+            <a href=derived(move || player.positions.href.run(index)) aria-current=current data-noscroll="">
                 <code>{number}</code>" "<span>{label}</span>
             </a>
         }
@@ -162,9 +164,8 @@ fn step_links(story: Memo<ElectionStory>, player: Player) -> AnyView {
 
 fn steps_figure(story: Memo<ElectionStory>, player: Player) -> AnyView {
     let figure = move || {
-        // Read the story before `player.current`, or the effect could miss a change of the story. See
-        // `Player::position`.
-        fan::draw(&story.get(), player.current.get(), player.dwell_ms.get())
+        // Read the story first, or the effect could miss a change of it. See `Player::current`.
+        fan::draw(&story.get(), player.current(), player.dwell_ms())
     };
     let key = explained_text(
         "A thick line is the [leader], a thin one a [follower], a dashed one a [candidate]. A diamond is a [vote] in this \

@@ -17,6 +17,7 @@ mod tests;
 use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
 use leptos_router::hooks::use_navigate;
 
+pub(crate) use self::scenarios::BUILT_IN_SCENARIOS;
 use self::studio::{Selection, Studio, selection_href};
 use crate::{
     cluster::{event_list::EventList, facts::ClusterSignals, overview::titled_stage},
@@ -34,10 +35,11 @@ pub fn FaultsPage() -> impl IntoView {
     view! {
         <div class="fault-studio">
             {lede::headline_section(studio, report)}
+            {scenario_list::chosen_scenario(studio)}
             {selectable_stage(studio)}
             <div class="two">
                 <div>
-                    {move || if is_allowed.get() { (fault_editor_section(studio), scenario_list::scenarios(studio)).into_any() } else { enable_faults_notice(studio) }}
+                    {move || if is_allowed.get() { (fault_editor_section(studio), scenario_list::saved_scenarios(studio)).into_any() } else { enable_faults_notice(studio) }}
                 </div>
                 <div>
                     <EventList />

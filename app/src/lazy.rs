@@ -67,11 +67,11 @@ parts! {
     Clients in topics = crate::clients::ClientsPage;
     Timeline in timeline = crate::timeline::TimelinePage;
     DockedTimeline in timeline = crate::timeline::DockedTimeline;
-    Message in replay = crate::message::MessagePage;
-    Election in replay = crate::election::ElectionPage;
+    Message in player = crate::message::MessagePage;
+    Election in player = crate::election::ElectionPage;
     Time in time = crate::time::TimePage;
     Faults in faults = crate::faults::FaultsPage;
-    Goals in goals = crate::goals::GoalsPage;
+    Goals in player = crate::goals::GoalsPage;
     Node in nodes = crate::node::NodePage;
     Terminals in nodes = crate::terminal::TerminalsPage;
     DockedTerminals in nodes = crate::terminal::DockedTerminals;

@@ -3,7 +3,6 @@
 mod figure;
 pub mod ink;
 pub(crate) mod links;
-pub(crate) mod replay;
 mod texts;
 
 use leptos::prelude::*;
@@ -15,14 +14,12 @@ use wiber_api::{
     words::{as_float, error_bound, group_digits, percent_encode},
 };
 
-use self::{
-    links::{link, use_replace_query},
-    replay::Player,
-};
+use self::links::{link, use_replace_query};
 use crate::{
     live::use_live,
     markup::markup_signal,
     pages,
+    player::{deck::Deck, replay::slow_replay},
     prefix::prefixed,
     reactive::{derived, memo},
     rest::{Loaded, Refresh, load},
@@ -93,7 +90,8 @@ pub fn MessagePage() -> impl IntoView {
             .with(Option::is_none)
             .then(|| (prefixed("/"), "Publish on the Cluster page".to_owned())),
     });
-    view! {
+    let (deck, step) = replay(query, loaded);
+    let page = view! {
         <Title text=title_text(move || format!("{} · Wiber", words.read().0.concat())) />
         <div class="retold one-message">
             <div class="lede">
@@ -102,12 +100,12 @@ pub fn MessagePage() -> impl IntoView {
                 <p class="gloss">{derived(move || words.get().1)}" "{link("", offer)}</p>
             </div>
             <ErrorNote error=loaded.error.into() />
-            {slow_replay(query, loaded)}
+            {step}
             {latency_breakdown(way)}
             {facts(message)}
         </div>
-    }
-    .into_any()
+    };
+    deck.above(vec![page.into_any()])
 }
 
 /// Keeps the page up to date, by polling for the message and for steps of its journey that are recorded late.
@@ -143,7 +141,7 @@ fn place_query(place: &MessagePlace) -> String {
     format!("topic={}&offset={}", percent_encode(&place.topic), place.offset)
 }
 
-fn slow_replay(query: Memo<String>, loaded: Loaded<MessageTrace>) -> AnyView {
+fn replay(query: Memo<String>, loaded: Loaded<MessageTrace>) -> (Deck, AnyView) {
     let path = memo(move || {
         let place = loaded.read(|trace| Some(trace.message.as_ref()?.place.clone()))?;
         Some(format!("/api/trace/replay?{}", place_query(&place)))
@@ -159,7 +157,9 @@ fn slow_replay(query: Memo<String>, loaded: Loaded<MessageTrace>) -> AnyView {
         count
     });
     let link = memo(move || prefixed(&format!("/timeline/message?{}", query.get())));
-    Player::new(memo(move || replay.read(|replay| replay.steps.clone())), link).view(
+    slow_replay(
+        memo(move || replay.read(|replay| replay.steps.clone())),
+        link,
         prefixed("/"),
         memo(move || loaded.read(|trace| trace.message.clone()?.excerpt)),
     )

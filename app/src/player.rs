@@ -1,12 +1,16 @@
-//! The player shows a recording. It reuses the components of the Cluster and Timeline pages, and gives them a separate
-//! `Live` that is filled from the recording.
+//! The player, which shows the past: the frames of a recording, the steps of a lesson, and the slow replays. All have
+//! one [`engine`] and one [`deck`] of controls.
 //!
-//! The URL names the [`source`] and the position. Only the browser opens recordings, so the server renders only the
-//! list of lessons.
+//! For a recording, the player reuses the components of the Cluster and Timeline pages, and gives them a separate `Live`
+//! that is filled from the recording. The URL names the [`source`] and the position. Only the browser opens recordings,
+//! so the server renders only the list of things to try.
 
 #[cfg(feature = "hydrate")]
 mod browser;
-pub mod catalog;
+pub mod deck;
+pub mod engine;
+mod keys;
+pub(crate) mod replay;
 pub mod source;
 
 use leptos::{html::Input, prelude::*};
@@ -16,23 +20,27 @@ use wiber_api::{recording::EXTENSION, view::ClusterView};
 
 use self::source::Source;
 use crate::{
+    goals::list::{self, Host},
     head::{brand, zone},
     live::{Live, use_live},
     reactive::{derived, memo},
     theme::ThemeSwitch,
-    ui::controls::{button, is_empty},
+    ui::{
+        controls::{button, is_empty},
+        parts::block,
+    },
 };
 
 /// The page `/rewind`, which opens the gateway's last ten minutes.
 #[component]
 pub fn RewindPage() -> impl IntoView {
-    player(Source::Gateway)
+    player(Source::Gateway, Host::Gateway)
 }
 
-/// The page `/lessons`.
+/// The page `/lessons`: the list of things to try, or the recording that the URL names.
 #[component]
 pub fn LessonsPage() -> impl IntoView {
-    player(Source::Nothing)
+    player(Source::Nothing, Host::Gateway)
 }
 
 /// The root component when a plain file server serves the app instead of the gateway. It runs only in the browser.
@@ -52,14 +60,14 @@ pub fn StaticPlayer() -> impl IntoView {
                     <div class="head-end">{zone::switch()}<ThemeSwitch /></div>
                 </header>
             </div>
-            <main id="main" tabindex="-1"><LessonsPage /></main>
+            <main id="main" tabindex="-1">{player(Source::Nothing, Host::Files)}</main>
         </Router>
     }
     .into_any()
 }
 
 /// Renders the player. `default` is the source of the recording if the URL names none.
-fn player(default: Source) -> AnyView {
+fn player(default: Source, host: Host) -> AnyView {
     let (query, live) = (use_query_map(), use_live());
     let source = memo(move || Source::parse(&|name| query.read().get(name)).unwrap_or(default));
     let (problem, picker) = (RwSignal::new(String::new()), NodeRef::<Input>::new());
@@ -80,7 +88,7 @@ fn player(default: Source) -> AnyView {
         picker.get_untracked().inspect(|input| input.click());
     });
     view! {
-        <Title text="Lessons and recordings · Wiber" />
+        <Title text="Things to try · Wiber" />
         <div class="player">
             <input type="file" accept=format!(".{EXTENSION}") hidden node_ref=picker />
             <p class="refusal" hidden=is_empty(problem.into())>
@@ -91,7 +99,14 @@ fn player(default: Source) -> AnyView {
                 <h1>"Opening the recording"</h1>
                 <p class="gloss">"The player needs JavaScript and WebAssembly."</p>
             </div>
-            <div hidden=derived(move || is_wanted() || is_open.get())>{catalog::catalog(open)}</div>
+            <div hidden=derived(move || is_wanted() || is_open.get())>
+                <div class="lede">
+                    <h1 tabindex="-1">"Things to try"</h1>
+                    <div class="actions">{open}</div>
+                    <p class="gloss">{host.introduction()}</p>
+                </div>
+                {block("things set", memo(move || list::sections(host)))}
+            </div>
         </div>
     }
     .into_any()

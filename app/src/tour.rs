@@ -15,7 +15,6 @@ use wiber_api::role::UserRole;
 
 use crate::{
     conversation::OpenConversation,
-    goals::catalog,
     pages,
     prefix::prefixed,
     reactive::{derived, memo},
@@ -65,7 +64,6 @@ pub fn Tour() -> impl IntoView {
                 <a class="word" href=derived(move || link_after(scene.get())) hidden=is_done data-noscroll="">"skip"</a>
             </p>
         </div>
-        {catalog::links(None)}
     }
     .into_any()
 }

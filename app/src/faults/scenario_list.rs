@@ -1,18 +1,21 @@
-//! The list of scenarios, and the form that saves the current faults as a new scenario.
+//! The built-in scenario that the URL names, the user's saved scenarios, and the form that saves the current faults.
 
 use leptos::{ev::SubmitEvent, prelude::*};
+use leptos_router::hooks::use_query_map;
 use wiber_api::faults::Scenario;
 
 use super::{
     button,
     saved::{self, MAX_SAVED},
-    scenarios::{self, DescribedScenario},
+    scenarios::{self, BUILT_IN_SCENARIOS, DescribedScenario},
     section,
     studio::Studio,
 };
 use crate::{
+    markup::{Markup, markup},
+    prefix::prefixed,
     reactive::{derived, each_name, memo},
-    ui::controls::focus,
+    ui::{controls::focus, parts::block},
 };
 
 /// The saved scenarios, and the result of their last change.
@@ -44,13 +47,75 @@ impl SavedScenarios {
     }
 }
 
-pub(super) fn scenarios(studio: Studio) -> AnyView {
+/// Offers the built-in scenario that the URL parameter `scenario` names. Only the button starts it, never the URL.
+pub(super) fn chosen_scenario(studio: Studio) -> AnyView {
+    let query = use_query_map();
+    // Selecting a node drops the parameter. The offer stays, so that the figure does not move under the pointer.
+    let chosen = Memo::new(move |before: Option<&Option<usize>>| {
+        let query = query.read();
+        let named = BUILT_IN_SCENARIOS
+            .iter()
+            .position(|listed| query.get_str("scenario") == Some(listed.name));
+        named.or_else(|| *before?)
+    });
+    let offer = memo(move || {
+        let title = BUILT_IN_SCENARIOS[chosen.get()?].title;
+        let mut offers = scenarios::built_in(&studio.model.read()).into_iter();
+        offers.find(|offer| offer.scenario.title == title)
+    });
+    let obstacle = memo(move || {
+        let model = studio.model.get();
+        if model.running.is_empty() {
+            Some(markup!(
+                r#"No node runs. <a href="{}">Start the cluster</a> first."#,
+                prefixed("/")
+            ))
+        } else if model.allowing.is_empty() {
+            Some(markup!(
+                r##"Faults are off. <a href="#break">Allow them</a> first."##
+            ))
+        } else if offer.read().is_none() {
+            Some(markup!(
+                "This scenario needs enough running nodes to tolerate a failure."
+            ))
+        } else {
+            model
+                .leader
+                .is_none()
+                .then(|| markup!("This scenario needs a leader."))
+        }
+    });
+    let words = memo(move || {
+        let Some(listed) = chosen.get().map(|index| &BUILT_IN_SCENARIOS[index]) else {
+            return Markup::default();
+        };
+        let advice = obstacle.get().unwrap_or_else(|| {
+            let breaks = offer.get().unwrap_or_default().breaks;
+            markup!("For twelve seconds, in place of the current faults: {}.", breaks)
+        });
+        markup!("<p><b>{}</b> {}</p><i>{advice}</i>", listed.title, listed.question; advice)
+    });
+    let run = move || {
+        if let Some(offer) = offer.get_untracked() {
+            studio.play(&offer.scenario);
+        }
+    };
+    let is_disabled = derived(move || studio.is_locked() || obstacle.read().is_some());
+    view! {
+        <div class="fault-chosen" role="group" aria-label="Chosen scenario" hidden=derived(move || chosen.get().is_none())>
+            {button("btn primary", "Run", "", is_disabled, Box::new(run))}
+            {block("", words)}
+        </div>
+    }
+    .into_any()
+}
+
+pub(super) fn saved_scenarios(studio: Studio) -> AnyView {
     let own = SavedScenarios {
         scenarios: RwSignal::default(),
         note: RwSignal::default(),
     };
     Effect::new(move |_| own.scenarios.set(saved::load().unwrap_or_default()));
-    let built_in = memo(move || scenarios::built_in(&studio.model.read()));
     let saved = memo(move || {
         let saved = own.scenarios.get().into_iter();
         saved
@@ -58,21 +123,19 @@ pub(super) fn scenarios(studio: Studio) -> AnyView {
             .collect()
     });
     let body = view! {
-        <p class="nothing" hidden=move || !built_in.read().is_empty()>
-            "No node runs. "<a href=crate::prefix::prefixed("/")>"Start the cluster"</a>" first."
-        </p>
-        <ul class="fault-scenarios">{rows(studio, built_in, None)}{rows(studio, saved, Some(own))}</ul>
+        <ul class="fault-scenarios">{rows(studio, saved, own)}</ul>
         {save_form(studio, own)}
+        <p class="small q">"The built-in scenarios are among the "<a href=prefixed("/goals")>"things to try"</a>"."</p>
     };
     section(
         "scenarios",
-        "Try one of these",
+        "Your scenarios",
         "Each replaces the current faults, and heals itself after twelve seconds.",
         body.into_any(),
     )
 }
 
-fn rows(studio: Studio, offers: Memo<Vec<DescribedScenario>>, own: Option<SavedScenarios>) -> AnyView {
+fn rows(studio: Studio, offers: Memo<Vec<DescribedScenario>>, own: SavedScenarios) -> AnyView {
     let titles = memo(move || {
         offers
             .get()
@@ -93,21 +156,18 @@ fn rows(studio: Studio, offers: Memo<Vec<DescribedScenario>>, own: Option<SavedS
             studio.play(&offer.get_untracked().scenario);
             window().scroll_to_with_x_and_y(0.0, 0.0);
         };
-        let needs_leader = move || own.is_none() && studio.model.read().leader.is_none();
         let run = button(
             "word fault-run",
             "run",
             &title,
-            derived(move || studio.is_locked() || needs_leader()),
+            derived(move || studio.is_locked()),
             Box::new(run),
         );
-        let delete = own.map(|own| {
-            let delete = move || {
-                focus(".fault-save input");
-                own.replace(&key.get_value(), None);
-            };
-            button("word", "delete", &title, false.into(), Box::new(delete))
-        });
+        let delete = move || {
+            focus(".fault-save input");
+            own.replace(&key.get_value(), None);
+        };
+        let delete = button("word", "delete", &title, false.into(), Box::new(delete));
         view! {
             <li>
                 <p><b>{title}</b><span>{derived(move || offer.get().breaks)}</span></p>

@@ -17,6 +17,63 @@ pub(super) const SCENARIO_SECONDS: u64 = 12;
 /// The flush delay of a slow disk. It is long enough to see, and short enough that a node does not warn about its disk.
 pub(super) const SLOW_DISK_MS: i32 = 120;
 
+/// A built-in scenario, as the list of things to try offers it.
+#[derive(PartialEq, Eq)]
+pub(crate) struct ListedScenario {
+    /// The value of the URL parameter `scenario`.
+    pub(crate) name: &'static str,
+    pub(crate) title: &'static str,
+    pub(crate) question: &'static str,
+}
+
+pub(crate) static BUILT_IN_SCENARIOS: [ListedScenario; 9] = [
+    ListedScenario {
+        name: "freeze-leader",
+        title: "Freeze the leader",
+        question: "The leader stands still, and wakes up later. Who leads then?",
+    },
+    ListedScenario {
+        name: "cut-off-leader",
+        title: "Cut off the leader",
+        question: "Nothing passes to or from the leader. Can it still commit?",
+    },
+    ListedScenario {
+        name: "one-way-cut",
+        title: "Half a conversation",
+        question: "One follower no longer hears the leader. Can it force a new term?",
+    },
+    ListedScenario {
+        name: "slow-disk",
+        title: "One slow disk",
+        question: "One follower flushes slowly. Does publishing wait for it?",
+    },
+    ListedScenario {
+        name: "slow-disks",
+        title: "Too many slow disks",
+        question: "Every majority includes a slow disk. What does a publish cost now?",
+    },
+    ListedScenario {
+        name: "distant-leader",
+        title: "A distant leader",
+        question: "The leader’s links are delayed. How much longer does a publish take?",
+    },
+    ListedScenario {
+        name: "packet-loss",
+        title: "A bad line",
+        question: "The leader’s links lose every fifth packet. Is a message lost?",
+    },
+    ListedScenario {
+        name: "false-clock",
+        title: "A false clock",
+        question: "One node’s clock is five seconds ahead. Do the others believe it?",
+    },
+    ListedScenario {
+        name: "frozen-nodes",
+        title: "Too many frozen nodes",
+        question: "The leader hears from no majority. What becomes of the waiting publishes?",
+    },
+];
+
 /// A scenario, with a description of what it breaks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DescribedScenario {
@@ -153,7 +210,7 @@ fn scenarios_with_spare_node(leader: &str, followers: &[&str], too_many: usize) 
             &format!("The others outvote {one}’s clock within seconds. Publishing goes on."),
         ),
         described_scenario(
-            "No majority",
+            "Too many frozen nodes",
             each(Freeze, many, 1),
             format!("{} stand still", join_with_and(many)),
             "No publish is acknowledged until they wake up. Then all of them are.",

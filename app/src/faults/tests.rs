@@ -81,12 +81,24 @@ fn scenarios_do_what_their_titles_say_at_every_size() {
                     matches!(outlook, PublishForecast::Continues { added_ms: 50.., .. })
                 }
                 "A bad line" => outlook == PublishForecast::Unstable,
-                "No majority" => outlook == PublishForecast::Stops,
+                "Too many frozen nodes" => outlook == PublishForecast::Stops,
                 _ => matches!(outlook, PublishForecast::Continues { added_ms: 0, .. }),
             };
             assert!(is_true, "{} with {size} nodes: {outlook:?}", offer.scenario.title);
         }
     }
+}
+
+#[test]
+fn the_list_of_things_to_try_has_every_built_in_scenario() {
+    let offers = scenarios::built_in(&cluster(3));
+    let titles: Vec<_> = offers.iter().map(|offer| offer.scenario.title.as_str()).collect();
+    assert_eq!(
+        titles,
+        scenarios::BUILT_IN_SCENARIOS
+            .each_ref()
+            .map(|listed| listed.title)
+    );
 }
 
 #[test]

@@ -1,14 +1,8 @@
-//! The goals of the README, and where each one can be seen. The tour lists them, too.
+//! The goals of the README, and where each one can be seen.
 
-use leptos::prelude::*;
 use wiber_api::goals::Scene;
 
-use crate::{
-    markup::{Markup, markup},
-    prefix::prefixed,
-    reactive::memo,
-    ui::parts::block,
-};
+use crate::prefix::prefixed;
 
 pub(super) struct Goal {
     pub name: &'static str,
@@ -20,8 +14,10 @@ pub(super) struct Goal {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum GoalLocation {
     Scene(Scene),
-    /// The path and the name of another page.
-    Page(&'static str, &'static str),
+    /// The Cluster page, with the hint of this number.
+    Hint(u8),
+    /// The path of another page.
+    Page(&'static str),
 }
 
 pub(super) static GOALS: [Goal; 10] = [
@@ -32,17 +28,17 @@ pub(super) static GOALS: [Goal; 10] = [
     },
     Goal {
         name: "Election",
-        place: GoalLocation::Page("/timeline/election", "Timeline"),
+        place: GoalLocation::Page("/timeline/election"),
         how: "Replay the newest election, vote by vote. Kill the leader to get another.",
     },
     Goal {
         name: "Replication",
-        place: GoalLocation::Page("/?tour=2", "the tour"),
+        place: GoalLocation::Hint(2),
         how: "Send a message, and see it enter every log.",
     },
     Goal {
         name: "Failover",
-        place: GoalLocation::Page("/?tour=3", "the tour"),
+        place: GoalLocation::Hint(3),
         how: "Kill the leader, and see another node take over.",
     },
     Goal {
@@ -62,12 +58,12 @@ pub(super) static GOALS: [Goal; 10] = [
     },
     Goal {
         name: "Clock sync",
-        place: GoalLocation::Page("/time", "Time"),
+        place: GoalLocation::Page("/time"),
         how: "See each clock’s offset. With faults on, set one wrong and see it outvoted.",
     },
     Goal {
         name: "Lamport times",
-        place: GoalLocation::Page("/timeline", "Timeline"),
+        place: GoalLocation::Page("/timeline"),
         how: "Follow any arrow: it arrives at a higher time than it left.",
     },
     Goal {
@@ -77,11 +73,19 @@ pub(super) static GOALS: [Goal; 10] = [
     },
 ];
 
+/// Not a goal of the README, but the limit of all of them.
+pub(super) static NO_MAJORITY: Goal = Goal {
+    name: "No majority",
+    place: GoalLocation::Hint(4),
+    how: "Kill most nodes, send a message, and bring the nodes back.",
+};
+
 impl Goal {
     pub(super) fn href(&self) -> String {
         match self.place {
             GoalLocation::Scene(scene) => scene_href(scene),
-            GoalLocation::Page(path, _) => prefixed(path),
+            GoalLocation::Hint(number) => prefixed(&format!("/?tour={number}")),
+            GoalLocation::Page(path) => prefixed(path),
         }
     }
 }
@@ -95,25 +99,6 @@ pub(super) fn goal_of(scene: Scene) -> &'static Goal {
         .iter()
         .find(|goal| goal.place == GoalLocation::Scene(scene))
         .expect("every scene shows a goal")
-}
-
-/// The links to all goals. The link to the scene `open` is highlighted.
-pub(crate) fn links(open: Option<Scene>) -> AnyView {
-    let links = GOALS.iter().map(|goal| {
-        let is_open = open.map(GoalLocation::Scene) == Some(goal.place);
-        markup!(
-            r#"<a href="{}" title="{}" aria-current="{}">{}</a>"#,
-            goal.href(),
-            goal.how,
-            is_open,
-            goal.name
-        )
-    });
-    let html = markup!(
-        r#"<nav aria-label="The goals"><i>See each goal</i>{}</nav>"#,
-        links.collect::<Markup>()
-    );
-    block("goal-links small", memo(move || html.clone()))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The page of one scene: its controls, the nodes or the slow replay, and the findings and steps of its newest run.
 
 use leptos::prelude::*;
+use leptos_meta::Title;
 use leptos_router::{
     NavigateOptions,
     hooks::{use_navigate, use_query_map},
@@ -16,8 +17,9 @@ use crate::{
     cluster::{facts::ClusterSignals, overview::titled_stage},
     live::use_live,
     markup::markup,
-    message::replay::Player,
     pages,
+    player::{deck::Deck, replay::slow_replay},
+    prefix::prefixed,
     reactive::{derived, each_name, memo},
     rest::{self, Refresh},
     ui::{
@@ -31,7 +33,6 @@ use crate::{
 const DEFAULT_WINDOW_INDEX: usize = 4;
 
 pub(super) fn scene(scene: Scene) -> AnyView {
-    let (goal, (lesson, words)) = (catalog::goal_of(scene), texts::lesson(scene));
     let (query, chosen) = (use_query_map(), chosen_node(scene));
     let runs = rest::load::<SceneRuns>(Refresh::Seconds(1), || "/api/goals".to_owned());
     let run = memo(move || runs.read(|all| all.runs.iter().find(|run| run.scene == scene).cloned()));
@@ -43,27 +44,55 @@ pub(super) fn scene(scene: Scene) -> AnyView {
             .any(|name| query.read().get_str(name).is_some())
             && is_over.get()
     });
-    let again = memo(move || text_if(is_over.get() && !is_replayed.get(), "Again, slowly"));
+    let again = memo(move || text_if(is_over.get(), "Again, slowly"));
+    let page = move |is_replayed: bool| {
+        if is_replayed {
+            let (deck, replay) = replay(scene);
+            return deck.above(vec![lede(scene), replay, findings(scene, run)]);
+        }
+        let controls = view! {
+            <div class="goal-controls">
+                {scene.takes_node().then(|| node_choice(scene, chosen))}
+                {offer::button(scene, chosen, runs)}
+                {link("btn", memo(move || catalog::scene_href(scene) + "&play=1"), again)}
+            </div>
+        };
+        vec![
+            lede(scene),
+            controls.into_any(),
+            live_stage(),
+            findings(scene, run),
+        ]
+        .into_any()
+    };
+    let mode = memo(move || vec![text_if(is_replayed.get(), "replay")]);
+    each_name(mode, move |mode| untrack(|| page(mode == "replay")))
+}
+
+fn lede(scene: Scene) -> AnyView {
+    let name = catalog::goal_of(scene).name;
+    let (lesson, words) = texts::lesson(scene);
+    view! {
+        <Title text=format!("{name} · Wiber") />
+        <div class="lede">
+            <h1 tabindex="-1">{name}</h1>
+            <p class="actions"><a class="word earlier" href=prefixed("/goals")>"Things to try"</a></p>
+            <p class="gloss">{explained_text(lesson, words)}</p>
+        </div>
+    }
+    .into_any()
+}
+
+fn findings(scene: Scene, run: Memo<Option<SceneRun>>) -> AnyView {
     let steps = block(
         "goal-steps set",
         memo(move || figures::steps(run.read().as_ref())),
     );
     view! {
-        <div class="lede">
-            <h1 tabindex="-1">{goal.name}</h1>
-            <p class="gloss">{explained_text(lesson, words)}</p>
-        </div>
-        <div class="goal-controls">
-            {scene.takes_node().then(|| node_choice(scene, chosen))}
-            {offer::button(scene, chosen, runs)}
-            {link("btn", memo(move || catalog::scene_href(scene) + "&play=1"), again)}
-        </div>
-        {move || if is_replayed.get() { untrack(|| slow_replay(scene)) } else { untrack(live_stage) }}
         <div class="two">
             {result(scene, run)}
             {section("", "Step by step", "What the gateway did, and what the nodes answered.".into_any(), vec![steps])}
         </div>
-        {catalog::links(Some(scene))}
     }
     .into_any()
 }
@@ -73,13 +102,15 @@ fn live_stage() -> AnyView {
     view! { <section class="the-log" aria-labelledby="the-log">{stage}</section> }.into_any()
 }
 
-fn slow_replay(scene: Scene) -> AnyView {
+fn replay(scene: Scene) -> (Deck, AnyView) {
     let replay = rest::load::<Replay>(Refresh::Never, move || {
         format!("/api/trace/replay?scene={}", scene.name())
     });
-    let player = Player::new(
+    let (deck, step) = slow_replay(
         memo(move || replay.read(|replay| replay.steps.clone())),
         memo(move || catalog::scene_href(scene)),
+        catalog::scene_href(scene),
+        memo(|| None),
     );
     let problem = memo(move || match replay.error.get() {
         Some(error) => error.detail,
@@ -88,11 +119,14 @@ fn slow_replay(scene: Scene) -> AnyView {
             "The gateway no longer has this run’s events. Play the scene again.",
         ),
     });
-    vec![
-        paragraph("goal-blank", problem),
-        player.view(catalog::scene_href(scene), memo(|| None)),
-    ]
-    .into_any()
+    // Without steps there is no deck, so the notice needs its own way back to the scene's button.
+    let back = link(
+        "btn",
+        memo(move || catalog::scene_href(scene)),
+        memo(move || text_if(!problem.read().is_empty(), "Back to now")),
+    );
+    let notice = view! { <div class="goal-controls">{paragraph("q", problem)}{back}</div> };
+    (deck, vec![notice.into_any(), step].into_any())
 }
 
 /// Returns the node named in the URL, or else the scene's default node. If no node qualifies as the default right now,
@@ -186,8 +220,13 @@ fn window_slider() -> (Memo<usize>, AnyView) {
                 replace: true,
                 ..pages::no_scroll_options()
             };
+            // Keep the replay open, because closing it would replace this slider.
+            let step = query
+                .read_untracked()
+                .get("step")
+                .map_or_default(|step| format!("&step={}", percent_encode(&step)));
             navigate(
-                &format!("{}&window={ms}", catalog::scene_href(Scene::Reordering)),
+                &format!("{}&window={ms}{step}", catalog::scene_href(Scene::Reordering)),
                 options,
             );
         }

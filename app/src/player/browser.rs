@@ -1,10 +1,8 @@
 //! Opens the recording that the URL or the user names, and shows it.
 
-mod deck;
 mod files;
-mod keys;
+mod frames;
 mod lesson;
-mod playback;
 mod save;
 mod screen;
 mod tape;

@@ -1,48 +1,46 @@
 //! Shows a lesson step by step. Each step has one sentence, the nodes' logs with the client's messages, and the answers
 //! that the client received.
 
-use std::time::Duration;
-
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_query_map;
 use wiber_api::recording::{Caption, Lesson};
 
-use super::{
-    super::source::Source,
-    deck::{move_button, play_button},
-    keys::{Move, with_keys},
-    tape::OpenRecording,
-};
+use super::tape::OpenRecording;
 use crate::{
     cluster::{facts::ClusterSignals, overview::TheLog},
     markup::{Markup, markup},
-    reactive::{derived, memo},
+    player::{
+        deck::{Deck, step_words},
+        engine::Player,
+        source::Source,
+    },
+    reactive::memo,
     timeline,
     ui::{
         controls::text,
-        parts::{block, section},
+        parts::{block, link, section},
     },
 };
 
 /// While a lesson plays, each step is shown for this long, plus `MS_PER_LETTER` for each letter of its sentence.
-const STEP_MS: u64 = 2_500;
-const MS_PER_LETTER: u64 = 45;
+const STEP_MS: usize = 2_500;
+const MS_PER_LETTER: usize = 45;
 
 pub(super) fn lesson_view(tape: OpenRecording, lesson: Lesson) -> AnyView {
-    let (query, count) = (use_query_map(), lesson.captions.len());
+    let query = use_query_map();
     let title = tape.title();
-    let (lede, captions) = (lede(&title, &lesson), StoredValue::new(lesson.captions));
-    // Steps count from 1.
-    let step = memo(move || {
-        query
-            .read()
-            .get_str("step")
-            .and_then(|step| step.parse().ok())
-            .unwrap_or(1)
-            .clamp(1, count)
+    let lede = lede(&title, &lesson);
+    let captions = StoredValue::new(lesson.captions);
+    let reading_ms = memo(move || {
+        let captions = captions.read_value();
+        captions
+            .iter()
+            .map(|caption| STEP_MS + MS_PER_LETTER * caption.sentence.len())
+            .collect()
     });
-    let caption = memo(move || captions.read_value()[step.get() - 1].clone());
+    let player = Player::of_steps(reading_ms, memo(move || tape.source.href()), tape.replace_query);
+    let caption = memo(move || captions.read_value()[player.current()].clone());
     tape.show(caption.read().frame);
     Effect::new(move |_| {
         let frame = caption.get().frame;
@@ -53,141 +51,61 @@ pub(super) fn lesson_view(tape: OpenRecording, lesson: Lesson) -> AnyView {
         }
     });
     tape.provide(Some(caption));
-    let (is_playing, go) = stepper(tape, step, captions);
-    let ending = derived(move || match (step.get() == count, caption.read().harm) {
-        (_, true) => "harm",
-        (true, false) if tape.is_intact() => "safe",
-        _ => "open",
-    });
-    let place = text(move || {
-        let verdict = match ending.get() {
-            "harm" => ": the harm",
-            "safe" => ": no harm",
-            _ => "",
+    let is_last = move || player.current() + 1 == player.count();
+    let words = memo(move || {
+        let (class, verdict) = match (is_last(), caption.read().harm) {
+            (_, true) => ("alarm", "The harm: "),
+            (true, false) if tape.is_intact() => ("committed", "No harm: "),
+            _ => ("", ""),
         };
-        format!("Step {} of {count}{verdict}", step.get())
+        markup!(r#"<h2><b class="{class}">{verdict}</b>{}</h2>"#, caption.read().sentence; class, verdict)
     });
     let client = vec![
         block("set", memo(move || client_answers(&caption.read()))),
         block(
             "lesson-next",
-            memo(move || next_lesson_link(tape.source.next().filter(|_| step.get() == count))),
+            memo(move || next_lesson_link(tape.source.next().filter(|_| is_last()))),
         ),
     ];
     let facts = ClusterSignals::from_live(tape.live);
-    let page = view! {
+    let stage = view! {
         <Title text=format!("Lesson: {title} · Wiber") />
-        {block("lesson-lede", memo(move || lede.clone()))}
-        <div class="lesson-step" data-ending=ending aria-live="polite" aria-atomic="true">
-            <b class="small">{place}</b>
-            <p>{text(move || caption.read().sentence.clone())}</p>
-        </div>
         <div class="lesson-stage">
             <TheLog facts />
             {section("told", "What the client was told", ().into_any(), client)}
         </div>
-        {timeline::recorded_timeline(true)}
     };
-    with_keys(
-        tape,
-        "past lesson",
-        go,
-        vec![
-            lesson_controls(tape, step, count, is_playing, go),
-            page.into_any(),
+    let by_frames = memo(move || tape.frame_href("cluster", tape.frame.get()));
+    let deck = Deck {
+        label: "Simulation",
+        way_out: "Things to try",
+        more: vec![
+            block("deck-event", memo(move || run_links(tape.source))),
+            link("word", by_frames, memo(|| "Frame by frame".to_owned())),
         ],
-    )
-}
-
-/// Returns a signal that is true while the lesson plays, and a callback that moves between the lesson's steps.
-fn stepper(
-    tape: OpenRecording,
-    step: Memo<usize>,
-    captions: StoredValue<Vec<Caption>>,
-) -> (RwSignal<bool>, Callback<Move>) {
-    let (is_playing, count) = (RwSignal::new(false), captions.read_value().len());
-    let show = move |step: usize| tape.replace_url(&format!("step={}", step.clamp(1, count)));
-    Effect::new(move |_| {
-        let step = step.get();
-        if !is_playing.get() || tape.live.hidden() {
-            return;
-        }
-        let letters = captions.read_value()[step - 1].sentence.len() as u64;
-        let advance = move || {
-            show(step + 1);
-            is_playing.set(step + 1 < count);
-        };
-        if let Ok(timer) =
-            set_timeout_with_handle(advance, Duration::from_millis(STEP_MS + letters * MS_PER_LETTER))
-        {
-            on_cleanup(move || timer.clear());
-        }
-    });
-    let go = Callback::new(move |wanted| {
-        let step = step.get_untracked();
-        is_playing.update(|is| *is = wanted == Move::PlayOrPause && !*is);
-        show(match wanted {
-            Move::Previous => step - 1,
-            Move::Next => step + 1,
-            Move::PlayOrPause if step < count => step,
-            Move::Start | Move::PreviousEvent | Move::PlayOrPause => 1,
-            Move::End | Move::NextEvent => count,
-        });
-    });
-    (is_playing, go)
-}
-
-fn lesson_controls(
-    tape: OpenRecording,
-    step: Memo<usize>,
-    count: usize,
-    is_playing: RwSignal<bool>,
-    go: Callback<Move>,
-) -> AnyView {
-    let runs = match tape.source {
-        Source::Intact(lesson) | Source::Broken(lesson) if lesson.has_broken_run => {
-            let link = |source: Source, class: &'static str, label: &'static str| {
-                view! { <a class=class href=source.href() aria-current=(source == tape.source).then_some("page")>{label}</a> }.into_any()
-            };
-            let links = vec![
-                link(Source::Intact(lesson), "kept", "Rule kept"),
-                link(Source::Broken(lesson), "broken", "Rule broken"),
-            ];
-            Some(view! { <nav class="deck-tabs" aria-label="Runs">{links}</nav> }.into_any())
-        }
-        _ => None,
+        ..Deck::of_steps(player, text(String::new), Source::Nothing.href())
     };
-    let steps = (1..=count).map(|number| {
-        let current = derived(move || (step.get() == number).then_some("step"));
-        view! { <a href=tape.href(&format!("step={number}")) aria-current=current data-noscroll="">{number.to_string()}</a> }.into_any()
-    });
-    let buttons = vec![
-        move_button(
-            "Previous step",
-            Move::Previous,
-            derived(move || step.get() == 1),
-            go,
-        ),
-        play_button(is_playing, go),
-        move_button("Next step", Move::Next, derived(move || step.get() == count), go),
-    ];
-    let by_frames =
-        derived(move || tape.href(&format!("view=cluster&at={}", tape.time_ms(tape.frame.get()))));
-    view! {
-        <section class="deck" aria-label="Player">
-            <div class="deck-head">
-                <p class="deck-label"><b>"Simulation"</b></p>
-                {runs}
-                <div class="deck-buttons">{buttons}</div>
-                <nav class="deck-steps" aria-label="Steps">{steps.collect::<Vec<_>>()}</nav>
-                <div class="deck-actions">
-                    <a class="word" href=by_frames>"Frame by frame"</a>
-                    <a class="btn" href=Source::Nothing.href()>{if tape.source == Source::File { "Close" } else { "All lessons" }}</a>
-                </div>
-            </div>
-        </section>
+    deck.above(vec![
+        block("lesson-lede", memo(move || lede.clone())),
+        step_words(words),
+        stage.into_any(),
+        timeline::recorded_timeline(true),
+    ])
+}
+
+/// Returns the links to both runs of a lesson, if it has two.
+fn run_links(open: Source) -> Markup {
+    match open {
+        Source::Intact(lesson) | Source::Broken(lesson) if lesson.has_broken_run => {
+            let link = |source: Source, class: &str, label: &str| markup!(r#"<a class="{class}" href="{}" aria-current="{}">{label}</a>"#, source.href(), source == open; class, label);
+            markup!(
+                r#"<nav class="deck-tabs" aria-label="Runs">{}{}</nav>"#,
+                link(Source::Intact(lesson), "kept", "Rule kept"),
+                link(Source::Broken(lesson), "broken", "Rule broken")
+            )
+        }
+        _ => Markup::default(),
     }
-    .into_any()
 }
 
 fn lede(title: &str, lesson: &Lesson) -> Markup {

@@ -1,13 +1,10 @@
-//! The page of an open recording: the playback controls, and below them the cluster, the timeline or an election.
+//! The page of an open recording: the deck, and below it the cluster, the timeline or an election.
 
 use leptos::{html::Input, prelude::*};
 use leptos_meta::Title;
 use leptos_router::hooks::{use_location, use_query_map};
 
-use super::{
-    super::source::Source, deck::transport_buttons, keys::with_keys, lesson, playback::Playback,
-    save::save_form, tape::OpenRecording,
-};
+use super::{frames, lesson, save::save_form, tape::OpenRecording};
 use crate::{
     cluster::{
         event_list::EventList,
@@ -16,14 +13,16 @@ use crate::{
     },
     election,
     invariants::Invariants,
+    player::{deck::Deck, engine::Player, source::Source},
     prefix::prefixed,
     reactive::{derived, each_name, memo},
     rest::Loaded,
     timeline,
     ui::{
         calendar::Zone,
-        controls::{button, focus, note, text},
-        parts::text_if,
+        controls::{button, note, text},
+        parts::{block, text_if},
+        stale::to_the_second,
         title_text,
     },
 };
@@ -61,20 +60,7 @@ fn frame_by_frame_view(tape: OpenRecording, picker: NodeRef<Input>) -> AnyView {
             .find(|tab| query.read().get_str("view") == Some(tab.0));
         named.unwrap_or(&TABS[0]).0
     });
-    let playback = Playback::new(tape, tab);
-    // The elections tab has its own steps and controls. While it is open, the player ignores requests to change the
-    // playback position.
-    let is_election = derived(move || tab.get() == "elections");
-    let go = Callback::new(move |wanted| {
-        if !is_election.get_untracked() {
-            playback.go(wanted);
-        }
-    });
-    let links = tabs.iter().map(|&(name, label)| {
-        let href = derived(move || tape.href(&format!("view={name}&at={}", tape.time_ms(tape.frame.get()))));
-        view! { <a href=href aria-current=derived(move || (tab.get() == name).then_some("page"))>{label}</a> }
-            .into_any()
-    });
+    let by_frames = frames::player(tape, tab);
     let too_early = text(move || {
         let asked = ["at", "event"].map(|name| query.read().get_str(name)?.parse::<i64>().ok());
         let is_too_early = asked.into_iter().flatten().any(|at_ms| at_ms < tape.time_ms(0));
@@ -83,95 +69,107 @@ fn frame_by_frame_view(tape: OpenRecording, picker: NodeRef<Input>) -> AnyView {
             "The moment of this link is no longer kept. The recording begins here.",
         )
     });
-    let is_saving = RwSignal::new(false);
-    let deck = view! {
-        <section class="deck" aria-label="Player">
-            <div class="deck-head">
-                {label(playback, is_election)}
-                <nav class="deck-tabs" aria-label="Views of the recording">{links.collect::<Vec<_>>()}</nav>
-                {actions(tape, tab, picker, is_saving)}
-            </div>
-            <div class="deck-row" hidden=is_election>{transport_buttons(playback, go)}</div>
-            <div class="deck-save small" hidden=derived(move || !is_saving.get())>{save_form(tape)}</div>
-        </section>
-    };
-    let content = each_name(memo(move || vec![tab.get().to_owned()]), move |tab| {
+    // An election has steps instead of frames, so its tab has another player.
+    let mode = memo(move || vec![text_if(tab.get() == "elections", "steps")]);
+    each_name(mode, move |mode| {
         untrack(|| {
-            if tab == "elections" {
-                playback.is_playing.set(false);
-                elections(tape)
+            let (way_out, way_out_href) = way_out(tape, tab);
+            let mut more = vec![tab_links(tape, tabs, tab)];
+            let (player, place, marks, content) = if mode == "steps" {
+                by_frames.is_playing.set(false);
+                let (steps, content) = elections(tape);
+                (steps.player, steps.place, steps.marks, content)
             } else {
-                frame(tape, tab == "timeline")
-            }
+                more.extend([
+                    frames::newest_event(tape),
+                    frames::speed_selector(by_frames.slowdown),
+                ]);
+                let place = text(move || tape.live.time_of_day(by_frames.clock_ms()));
+                let marks = memo(move || frames::marks(&tape.recording(), by_frames));
+                let figure = memo(move || vec![text_if(tab.get() == "timeline", "timeline")]);
+                let content = each_name(figure, move |figure| {
+                    untrack(|| frame(tape, figure == "timeline"))
+                });
+                (by_frames, place, marks, content)
+            };
+            more.extend(file_controls(tape, by_frames, picker));
+            let deck = Deck {
+                player,
+                label: label(tape),
+                place,
+                marks,
+                way_out,
+                way_out_href,
+                more,
+            };
+            deck.above(vec![note("refusal", too_early), content])
         })
-    });
-    with_keys(
-        tape,
-        "past",
-        go,
-        vec![deck.into_any(), note("refusal", too_early), content],
-    )
+    })
 }
 
-/// Says what kind of recording this is, and which of its moments is shown.
-fn label(playback: Playback, is_election: Signal<bool>) -> AnyView {
-    let (tape, live) = (playback.tape, playback.tape.live);
-    let recording = tape.recording();
-    let kind = match (&recording.metadata().lesson, tape.source) {
+fn tab_links(tape: OpenRecording, tabs: &[(&'static str, &'static str)], tab: Memo<&'static str>) -> AnyView {
+    let links = tabs.iter().map(|&(name, label)| {
+        let href = derived(move || tape.frame_href(name, tape.frame.get()));
+        view! { <a href=href aria-current=derived(move || (tab.get() == name).to_string())>{label}</a> }
+            .into_any()
+    });
+    view! { <nav class="deck-tabs" aria-label="Views of the recording">{links.collect::<Vec<_>>()}</nav> }
+        .into_any()
+}
+
+/// Says what kind of recording this is.
+fn label(tape: OpenRecording) -> &'static str {
+    match (&tape.recording().metadata().lesson, tape.source) {
         (Some(_), _) if !tape.is_intact() => "Simulation, rule broken",
         (Some(_), _) => "Simulation",
         (None, Source::Gateway) => "The past",
         (None, _) => "Recording",
-    };
-    let about = text(move || {
-        let (day, year) = Zone(live.utc_offset_min()).date(playback.at_ms.get());
-        match (&recording.metadata().lesson, tape.title().as_str()) {
-            (Some(_), title) => title.to_owned(),
-            (None, "") => format!("{day} {year}"),
-            (None, title) => format!("{day} {year} · {title}"),
-        }
-    });
-    view! {
-        <p class="deck-label">
-            <b>{kind}</b>
-            <time hidden=is_election>{text(move || live.time_of_day(playback.at_ms.get()))}</time>
-            <span class="small q">{about}</span>
-        </p>
     }
-    .into_any()
 }
 
-fn actions(
-    tape: OpenRecording,
-    tab: Memo<&'static str>,
-    picker: NodeRef<Input>,
-    is_saving: RwSignal<bool>,
-) -> AnyView {
-    let is_rewind = use_location().pathname.read().trim_end_matches('/') == prefixed("/rewind");
-    // A section of a lesson cannot be saved. The saved file would have no narration, and could be mistaken for a
-    // recording of a real cluster.
-    let is_lesson = tape.recording().metadata().lesson.is_some();
-    let (way_out, href): (_, Signal<String>) = if is_lesson {
+/// Returns the lesson's title, or else when the recording was made.
+fn about(tape: OpenRecording) -> String {
+    let title = tape.title();
+    if tape.recording().metadata().lesson.is_some() {
+        return title;
+    }
+    let (day, year) = Zone(tape.live.utc_offset_min()).date(tape.time_ms(0));
+    let [from, to] = [0, usize::MAX].map(|frame| to_the_second(tape.live, tape.time_ms(frame)));
+    let separator = text_if(!title.is_empty(), " · ");
+    format!("{day} {year}, {from} to {to}{separator}{title}")
+}
+
+/// Returns the text and the address of the link that closes the frames.
+fn way_out(tape: OpenRecording, tab: Memo<&'static str>) -> (&'static str, Signal<String>) {
+    if tape.recording().metadata().lesson.is_some() {
         ("Back to the lesson", derived(move || step_link(tape)))
-    } else if is_rewind {
+    } else if use_location().pathname.read().trim_end_matches('/') == prefixed("/rewind") {
         (
             "Back to now",
             derived(move || prefixed(if tab.get() == "timeline" { "/timeline" } else { "/" })),
         )
     } else {
-        ("All lessons", Source::Nothing.href().into())
-    };
-    let is_expanded = derived(move || is_saving.get().to_string());
-    view! {
-        <div class="deck-actions">
-            <button type="button" class="word" hidden=is_lesson aria-expanded=is_expanded on:click=move |_| is_saving.update(|is| *is = !*is)>
-                "Save a stretch"
-            </button>
-            {button("word", "Open a file", move || _ = picker.get_untracked().inspect(|input| input.click()))}
-            <a class="btn" href=href on:click=|_| focus("#main")>{way_out}</a>
-        </div>
+        ("Things to try", Source::Nothing.href().into())
     }
-    .into_any()
+}
+
+/// Renders what concerns the recording as a whole: its time, its gaps, and the buttons that save it and open another.
+fn file_controls(tape: OpenRecording, player: Player, picker: NodeRef<Input>) -> [AnyView; 2] {
+    // A section of a lesson cannot be saved. The saved file would have no narration, and could be mistaken for a
+    // recording of a real cluster.
+    let is_lesson = tape.recording().metadata().lesson.is_some();
+    let is_saving = RwSignal::new(false);
+    let is_expanded = derived(move || is_saving.get().to_string());
+    let controls = view! {
+        {note("deck-about q", text(move || about(tape)))}
+        <button type="button" class="word" hidden=is_lesson aria-expanded=is_expanded on:click=move |_| is_saving.update(|is| *is = !*is)>
+            "Save a stretch"
+        </button>
+        {button("word", "Open a file", move || _ = picker.get_untracked().inspect(|input| input.click()))}
+        <div class="deck-save" hidden=derived(move || !is_saving.get())>{save_form(tape)}</div>
+    };
+    let gaps = memo(move || frames::gaps_note(&tape.recording(), player.clock_ms()));
+    [controls.into_any(), block("deck-lacks", gaps)]
 }
 
 /// Returns the link to the lesson step that contains the shown frame.
@@ -210,7 +208,7 @@ fn frame(tape: OpenRecording, is_timeline: bool) -> AnyView {
     .into_any()
 }
 
-fn elections(tape: OpenRecording) -> AnyView {
+fn elections(tape: OpenRecording) -> (Deck, AnyView) {
     let query = use_query_map();
     let term = memo(move || query.read().get("term"));
     // If the URL names no term, show the election that is closest in time to the slider's position.

@@ -23,13 +23,13 @@ pub(super) struct OpenRecording {
     /// The number of the frame that `live` shows.
     pub frame: RwSignal<usize>,
     pub checks: RwSignal<Option<InvariantsReport>>,
-    /// False once the URL names another recording. The old recording stays on the page until the new one has loaded.
-    pub is_wanted: Memo<bool>,
     recording: StoredValue<Arc<Recording>>,
     cursor: StoredValue<Cursor>,
     /// Closes the recording, and tells the user why.
     refuse: Callback<String>,
-    replace_query: Callback<String>,
+    /// Replaces the query of the URL. Does nothing once the URL names another recording: the old recording stays on the
+    /// page until the new one has loaded.
+    pub replace_query: Callback<String>,
 }
 
 impl OpenRecording {
@@ -44,16 +44,20 @@ impl OpenRecording {
         } else {
             0
         };
+        let replace_query = use_replace_query();
         Self {
             source,
             live: use_live().for_recording(),
             frame: RwSignal::new(first),
             checks: RwSignal::new(None),
-            is_wanted,
             recording: StoredValue::new(recording),
             cursor: StoredValue::new(Cursor::default()),
             refuse,
-            replace_query: use_replace_query(),
+            replace_query: Callback::new(move |query| {
+                if is_wanted.get_untracked() {
+                    replace_query.run(query);
+                }
+            }),
         }
     }
 
@@ -115,10 +119,13 @@ impl OpenRecording {
         format!("?{}{position}", self.source.query())
     }
 
+    /// Returns the link to `frame` in the tab `view`.
+    pub(super) fn frame_href(self, view: &str, frame: usize) -> String {
+        self.href(&format!("view={view}&at={}", self.time_ms(frame)))
+    }
+
     /// Puts `position` into the URL, without a new entry in the browser's history.
     pub(super) fn replace_url(self, position: &str) {
-        if self.is_wanted.get_untracked() {
-            self.replace_query.run(self.source.query() + position);
-        }
+        self.replace_query.run(self.source.query() + position);
     }
 }
