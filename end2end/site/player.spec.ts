@@ -47,10 +47,14 @@ test('the manual leads to a real failover, which asks only for files of the site
 test('every lesson plays to its ending', async ({ page }) => {
   const runs = readdirSync(RECORDINGS).filter((name) => name.includes('-'));
   expect(runs).toHaveLength(11);
+  await page.goto('player/');
+  await expect(page.locator('.things h2')).toHaveText(['See why each rule is there']);
+  await page.getByRole('link', { name: 'Wait for the disk', exact: true }).click();
+  await expect(page.locator('.lesson-lede')).toContainText('Kept here');
   for (const [lesson, run] of runs.map((name) => name.split(/[-.]/))) {
     await page.goto(`player/?lesson=${lesson}&run=${run}`);
     await page.locator('.past').press('Shift+ArrowRight');
-    await expect(page.locator('.lesson-step')).toContainText(run === 'broken' ? ': the harm' : ': no harm');
+    await expect(page.locator('.step-words')).toContainText(run === 'broken' ? 'The harm:' : 'No harm:');
   }
   await expectGoodLooks(page, 'site-lesson');
 });
@@ -82,7 +86,7 @@ test('a file with senseless numbers and names neither crashes nor hangs the page
     for (const tab of ['Cluster', 'Timeline']) {
       await player.follow(tab);
       await player.slider.press('Home');
-      await page.getByRole('button', { name: 'Next frame' }).evaluate(async (next: HTMLElement) => {
+      await page.getByRole('link', { name: 'Next frame' }).evaluate(async (next: HTMLElement) => {
         while (next.isConnected && next.ariaDisabled !== 'true') {
           next.click();
           await new Promise(requestAnimationFrame);

@@ -35,9 +35,9 @@ test('after wiber up, the page says how to connect, and switches faults on', asy
 
   const inject = async () => (await request.post('/api/faults', { data: { kind: 'disk', node: 'n1', amount: 1 } })).status();
   expect(await inject()).toBe(403);
-  await dashboard.open('/faults');
+  await dashboard.open('/faults?scenario=frozen-nodes');
   await dashboard.press('Switch faults on');
-  await dashboard.press('run: No majority');
+  await dashboard.press('Run');
   await expect(dashboard.headline).toContainText('no quorum');
   await expect(await request.post('/api/nodes/n1/restart')).toBeOK();
   await expect.poll(inject).toBe(200);

@@ -38,10 +38,15 @@ test.describe('with --allow-faults', () => {
     const play = async (title: string, check: (before: Awaited<ReturnType<typeof roles>>) => Promise<void>) =>
       test.step(title, async () => {
         const before = await roles(cluster);
+        await page.getByRole('main').getByRole('link', { name: 'things to try' }).click();
+        await page.getByRole('link', { name: title, exact: true }).click();
+        await expect(page.getByRole('group', { name: 'Chosen scenario' })).toContainText(title);
         await expect(dashboard.headline).toContainText(`${before.leader} leads term ${before.term}`);
         await expect(dashboard.standing('follower')).toHaveCount(2);
-        await button(page, `run: ${title}`).click();
+        expect((await report(cluster)).faults).toEqual([]);
+        await button(page, 'Run').click();
         await expect(page.getByRole('group', { name: 'Newest scenario' })).toContainText(title);
+        await expect(page.getByRole('group', { name: 'Chosen scenario' })).toContainText((await report(cluster)).playback.scenario.watch);
         await check(before);
         await button(page, 'Heal everything').click();
         await expect(dashboard.headline).toContainText('No fault is injected');
@@ -81,7 +86,7 @@ test.describe('with --allow-faults', () => {
         await expect(page.getByRole('log')).toContainText(`${one}’s clock is outvoted`);
         await fastest();
       });
-      await play('No majority', async () => {
+      await play('Too many frozen nodes', async () => {
         await expect(dashboard.headline).toContainText('no quorum');
         await soon(async () => (await publishes()).length).toBeGreaterThan(2);
         expect(await times()).toEqual([]);
@@ -201,5 +206,8 @@ test('without --allow-faults the page says how to allow them, and a node can onl
   await expect(page.getByText('wiber up --allow-faults')).toBeVisible();
   await expect(button(page, 'Switch faults on')).toBeHidden();
   expect((await post(`${cluster.url}/api/faults/allow`)).status).toBe(400);
+  await dashboard.open('/faults?scenario=slow-disk');
+  await expect(page.getByRole('group', { name: 'Chosen scenario' })).toContainText('Faults are off.');
+  await expect(button(page, 'Run')).toBeDisabled();
   await expectGoodLooks(page, 'faults-off');
 });

@@ -2,6 +2,7 @@
 import { leaderOf, status } from '../fixtures/admin.ts';
 import { ask } from '../fixtures/line.ts';
 import { expectGoodLooks } from '../fixtures/looks.ts';
+import { Player } from '../fixtures/player.ts';
 import { expect, test } from '../fixtures/test.ts';
 
 const STEPS = ['received', 'forwarded', 'appended', 'replicated', 'flushed', 'committed', 'acknowledged', 'delivered'];
@@ -28,6 +29,7 @@ test('a message is followed from publish to delivery, and missing steps are name
   await expect(page.locator('[data-step=flushed] i')).toHaveCount(3);
   await expect(page.locator('.way-lanes .safe')).toHaveCount(1);
   await expectGoodLooks(page, 'message-whole');
+  await new Player(page).expectAllInView();
 
   await page.request.post(`/cluster/node/${far}/kill`);
   await publish('lunch', 'One is missing');
@@ -48,7 +50,7 @@ test('a message is followed from publish to delivery, and missing steps are name
 });
 
 test('elections are replayed: the first, a freeze, a kill and a handover', async ({ cluster, dashboard, page }) => {
-  const [headline, sentence] = [page.locator('h1'), page.locator('.replay-words h2')];
+  const [headline, sentence] = [page.locator('h1'), page.locator('.step-words h2')];
   const rendered = async (query: string) => (await page.request.get(`/timeline/election?${query}`)).text();
   const without = (id: string) => cluster.ids.filter((other) => other !== id).map((other) => cluster.port(other));
   await dashboard.open('/timeline/election');
@@ -79,14 +81,15 @@ test('elections are replayed: the first, a freeze, a kill and a handover', async
   await expect(sentence).toContainText(`votes for ${second.id}`);
   await expect(page).toHaveURL(new RegExp(`term=${second.term}&step=\\d+$`));
   await expectGoodLooks(page, 'election-vote');
+  await new Player(page).expectAllInView();
 
   await steps.getByRole('link', { name: 'committed' }).click();
-  await expect(page.locator('.replay-why')).toContainText('Every acknowledged message is still there');
+  await expect(page.locator('.step-words p')).toContainText('Every acknowledged message is still there');
   const previous = page.getByRole('link', { name: 'Previous step' });
   await previous.press('Enter');
   await expect(sentence).toContainText('has a majority');
   await expect(previous).toBeFocused();
-  const play = page.locator('.replay-controls button');
+  const play = page.locator('.deck .play');
   for (const word of ['Pause', 'Play', 'Pause']) {
     await play.click();
     await expect(play).toHaveText(word);
@@ -102,6 +105,29 @@ test('elections are replayed: the first, a freeze, a kill and a handover', async
   await page.getByRole('link', { name: `Term ${stopped.term + 1}:` }).click();
   await expect(headline).toContainText(`${stopped.id} handed over`);
   await expectGoodLooks(page, 'election-handover');
+});
+
+test('a replay has the keys of a recording, and its links work without wasm', async ({ browser, cluster, dashboard, page }) => {
+  await cluster.startNodes();
+  await cluster.publish('lunch', 'Hungry?');
+  const player = new Player(page);
+  const message = '/timeline/message?topic=lunch&offset=1';
+  await dashboard.open(`${message}&play=1`);
+  await expect(player.deck.getByRole('button', { name: 'Pause' })).toBeFocused();
+  await expect(player.deck).toContainText(/step [2-9] of/);
+  await page.keyboard.press('Shift+ArrowRight');
+  await expect(player.deck).toContainText(/step (\d+) of \1,/);
+  await page.keyboard.press('Shift+ArrowLeft');
+  await page.keyboard.press('ArrowRight');
+  await expect(page).toHaveURL(`${message}&step=2`);
+
+  const plain = await browser.newPage({ javaScriptEnabled: false });
+  for (const path of [message, '/timeline/election']) {
+    await plain.goto(cluster.url + path);
+    await new Player(plain).follow('Next step');
+    await expect(new Player(plain).deck).toContainText('step 2 of');
+  }
+  await plain.close();
 });
 
 test('the role look follows a message without seeing its text', { tag: '@more' }, async ({ cluster, request }) => {

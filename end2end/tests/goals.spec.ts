@@ -1,12 +1,13 @@
-// The Goals page plays its scenes on real nodes, and the tour lists the goals.
+// The list of things to try, and the scenes that it plays on real nodes.
 import type { APIRequestContext, Page } from '@playwright/test';
 import { expectGoodLooks } from '../fixtures/looks.ts';
+import { Player } from '../fixtures/player.ts';
 import { expect, test } from '../fixtures/test.ts';
 
 const SCENES = ['detection', 'recovery', 'dedup', 'reads', 'reordering'];
 const SLOW = { timeout: 30_000 };
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true });
-const goals = (page: Page) => page.getByRole('navigation', { name: 'The goals' }).getByRole('link');
+const link = (page: Page, name: string) => page.getByRole('main').getByRole('link', { name, exact: true });
 const result = (page: Page) => page.getByRole('region', { name: 'The result' });
 const json = async (request: APIRequestContext, path: string) => (await request.get(path)).json();
 const topics = async (request: APIRequestContext) =>
@@ -37,7 +38,9 @@ test('five nodes play every scene by keyboard, and look sees the results', async
   await cluster.startGateway();
   const values = result(page).locator('dd b');
   const open = async (name: string) => {
-    await goals(page).filter({ hasText: name }).press('Enter');
+    await link(page, 'Things to try').press('Enter');
+    await expect(dashboard.headline).toBeFocused();
+    await link(page, name).press('Enter');
     await expect(dashboard.headline).toHaveText(name);
     await expect(dashboard.headline).toBeFocused();
   };
@@ -48,7 +51,6 @@ test('five nodes play every scene by keyboard, and look sees the results', async
   };
 
   await dashboard.open('/goals');
-  await expectGoodLooks(page, 'goals');
   await page.getByRole('link', { name: 'Dedup' }).press('Enter');
   for (const name of ['Failure detection', 'Recovery', 'Fast reads', 'Bounded reordering', 'Dedup']) {
     await open(name);
@@ -66,6 +68,16 @@ test('five nodes play every scene by keyboard, and look sees the results', async
   const found = (await result(page).innerText()).match(/up to entry (\d+)/)![1];
   expect(cluster.logs().find(({ name }) => name === 'n4')?.text).toContain(`opened the log: last entry ${found},`);
   await expect(result(page)).toContainText('5 messages n4 now has 8 of 8');
+
+  const player = new Player(page);
+  await link(page, 'Again, slowly').press('Enter');
+  await expect(button(page, 'Pause')).toBeFocused();
+  await page.keyboard.press('Shift+ArrowLeft');
+  await page.keyboard.press('ArrowRight');
+  await expect(page).toHaveURL('/goals?scene=recovery&step=2');
+  await expectGoodLooks(page, 'goals-replay');
+  await player.expectAllInView();
+  await player.follow('Back to now');
 
   await open('Failure detection');
   await play('detection', /(n\d) fell silent, and (?!\1)n\d took over within \d+ ms\.$/);
@@ -141,28 +153,23 @@ test.describe('with faults', () => {
   });
 });
 
-test('the tour keeps the focus, and lists the goals', async ({ dashboard, page }) => {
-  const tour = page.getByRole('region', { name: 'The tour' });
-  const invitation = page.getByRole('link', { name: 'Take the tour' });
-  await dashboard.open();
-  await invitation.press('Enter');
-  await expect(tour.getByRole('status')).toBeFocused();
-  await page.keyboard.press('Tab');
-  for (const name of ['Do it for me', 'Next', 'Do it for me', 'Next']) {
-    await expect(button(page, name)).toBeFocused(SLOW);
-    await page.keyboard.press('Enter');
+test('both addresses show the one list, and the static player only its lessons', async ({ dashboard, page }) => {
+  const entries = page.locator('.things li > :first-child');
+  for (const path of ['/lessons', '/goals']) {
+    await dashboard.open(path);
+    await expect(page).toHaveTitle(/Things to try/);
+    await expect(entries).toHaveCount(11 + 7 + 9);
+    await expect(button(page, 'Open a file')).toBeVisible();
   }
-  // Press "skip" in scenes 3 to 5. The last scene completes at once, so it has no such link.
-  for (const scene of [3, 4, 5]) {
-    await expect(page).toHaveURL(`/?tour=${scene}`);
-    await tour.getByRole('link', { name: 'skip' }).press('Enter');
+  await expectGoodLooks(page, 'goals');
+  for (const [name, hint] of Object.entries({ Replication: 2, Failover: 3, 'No majority': 4 })) {
+    await expect(link(page, name)).toHaveAttribute('href', `/?tour=${hint}`);
   }
-  await expect(tour.getByRole('status')).toBeFocused();
-  await button(page, 'Finish').press('Enter');
-  await expect(invitation).toBeFocused();
+  await link(page, 'Rule broken: Wait for the disk').press('Enter');
+  await expect(page.locator('.lesson-lede')).toContainText('Broken here');
 
-  await page.keyboard.press('Enter');
-  await expect(goals(page)).toHaveCount(10);
-  await goals(page).filter({ hasText: 'Dedup' }).press('Enter');
-  await expect(dashboard.headline).toHaveText('Dedup');
+  await page.goto('/player.html');
+  await expect(entries).toHaveCount(7);
+  await link(page, 'A real failover').press('Enter');
+  await expect(dashboard.headline).toContainText('3 of 3 alive');
 });

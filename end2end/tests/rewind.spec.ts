@@ -64,7 +64,7 @@ test('a replay shows every view of the live page, in order, and asks the cluster
   await test.step('frame by frame', async () => {
     await player.slider.press('Home');
     const replaying = await watchViews(page);
-    await page.getByRole('button', { name: 'Next frame' }).evaluate(async (next: HTMLElement) => {
+    await page.getByRole('link', { name: 'Next frame' }).evaluate(async (next: HTMLElement) => {
       while (next.ariaDisabled !== 'true') {
         next.click();
         await new Promise((done) => setTimeout(() => setTimeout(done)));
@@ -134,10 +134,10 @@ test('the timeline rewinds, and a saved stretch opens with no node running', { t
   }).toPass();
 
   await dashboard.press('Save a stretch');
-  await dashboard.press('Previous event');
+  await player.follow('Previous event');
   await dashboard.press('end at this moment');
-  await dashboard.press('Previous frame');
-  await dashboard.press('Previous frame');
+  await player.follow('Previous frame');
+  await player.follow('Previous frame');
   await dashboard.press('start at this moment');
   expect(await violations(page)).toEqual([]);
   const headline = await dashboard.headline.textContent();
@@ -180,31 +180,49 @@ test('the timeline rewinds, and a saved stretch opens with no node running', { t
 });
 
 test('each lesson ends in harm only with its rule broken', async ({ dashboard, page }) => {
-  const [player, step] = [new Player(page), page.locator('.lesson-step')];
+  const [player, step] = [new Player(page), page.locator('.step-words')];
   await dashboard.open('/lessons');
   expect(await violations(page)).toEqual([]);
-  await page.getByRole('link', { name: /^Rule kept/ }).first().press('Enter');
+  await page.getByRole('link', { name: 'Wait for a majority', exact: true }).press('Enter');
   for (let run = 0; run < 11; run++) {
     const isBroken = run % 2 === 1;
     await expect(page.locator('.lesson-lede')).toContainText(isBroken ? 'Broken here' : 'Kept here');
     await expect(page.locator('.past')).toBeFocused();
     await page.keyboard.press('ArrowRight');
-    await expect(step).toContainText('Step 2 of');
+    await expect(player.deck).toContainText('step 2 of');
     await page.keyboard.press('Shift+ArrowRight');
-    await expect(step).toContainText(isBroken ? ': the harm' : ': no harm');
+    await expect(step).toContainText(isBroken ? 'The harm:' : 'No harm:');
     await expect(page.locator('.told .harmed')).toHaveText(isBroken ? [run === 7 ? /^read from/ : /^publish order-2/] : []);
     if (run === 1) {
       await expect(page.locator('.cells .doomed')).toHaveText([/order-2/]);
       await expectGoodLooks(page, 'lesson');
-      const frame = await player.frame();
+      await player.expectAllInView();
+      const time = await player.deck.getByRole('link', { name: 'Frame by frame' }).getAttribute('href');
       await player.follow('Frame by frame');
       await expect(page.locator('.past')).toContainText('guarantees do not hold');
       await expect(page.locator('.past')).not.toContainText(/without losing a write|nothing acknowledged is lost/i);
-      await player.expectFrame(frame);
+      await expect(player.deck.getByRole('link', { name: 'Cluster' })).toHaveAttribute('href', time!);
       await player.follow('Back to the lesson');
+      await expect(step).toContainText('The harm:');
     }
     if (run < 10) await page.locator('.lesson-next a').press('Enter');
   }
+});
+
+test('a lesson plays, and its slider stops at steps', async ({ dashboard, page }) => {
+  const player = new Player(page);
+  await page.goto('/lessons?lesson=flush&step=2');
+  await expect(player.deck).toContainText('step 2 of');
+  await expect(player.deck.getByRole('link', { name: 'Next event' })).toHaveCount(0);
+  await player.slider.click({ position: { x: 20, y: 12 } });
+  await expect(page).toHaveURL(/lesson=flush&step=1$/);
+  await expect(player.slider).toHaveValue('0');
+  await page.keyboard.press('Space');
+  await expect(page).toHaveURL(/step=2$/, { timeout: 20_000 });
+  await page.keyboard.press('ArrowLeft');
+  await expect(player.deck.getByRole('button')).toHaveText('Play');
+  await player.follow('Things to try');
+  await expect(dashboard.headline).toHaveText('Things to try');
 });
 
 test('the texts of a file stay text', { tag: '@more' }, async ({ dashboard, page, request }) => {
