@@ -89,9 +89,18 @@ pub(super) fn chosen_scenario(studio: Studio) -> AnyView {
         let Some(listed) = chosen.get().map(|index| &BUILT_IN_SCENARIOS[index]) else {
             return Markup::default();
         };
-        let advice = obstacle.get().unwrap_or_else(|| {
+        // While the scenario plays, the offer already names the next leader. So show what the running one predicts.
+        let running = studio
+            .playback
+            .get()
+            .filter(|playback| studio.is_playing.get() && playback.scenario.title == listed.title);
+        let forecast = running.and_then(|playback| Some(markup!("{}", playback.scenario.watch?)));
+        let advice = forecast.or_else(|| obstacle.get()).unwrap_or_else(|| {
             let breaks = offer.get().unwrap_or_default().breaks;
-            markup!("For twelve seconds, in place of the current faults: {}.", breaks)
+            markup!(
+                "A run replaces the current faults for twelve seconds: {}.",
+                breaks
+            )
         });
         markup!("<p><b>{}</b> {}</p><i>{advice}</i>", listed.title, listed.question; advice)
     });

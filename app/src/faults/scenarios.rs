@@ -18,7 +18,6 @@ pub(super) const SCENARIO_SECONDS: u64 = 12;
 pub(super) const SLOW_DISK_MS: i32 = 120;
 
 /// A built-in scenario, as the list of things to try offers it.
-#[derive(PartialEq, Eq)]
 pub(crate) struct ListedScenario {
     /// The value of the URL parameter `scenario`.
     pub(crate) name: &'static str,

@@ -56,7 +56,7 @@ pub(crate) fn sections(host: Host) -> Markup {
         ),
         section(
             "Play a scene",
-            "The gateway does each step, and measures the result.",
+            "The gateway acts, and measures the result.",
             &goals(|place| matches!(place, GoalLocation::Scene(_))),
         ),
         section(
@@ -82,7 +82,7 @@ fn lessons(host: Host) -> Markup {
     let lessons = LESSONS.iter().map(|lesson| {
         let broken = lesson.has_broken_run.then(|| {
             markup!(
-                r#"<a class="word broken" href="{}" aria-label="Rule broken: {}">Rule broken</a>"#,
+                r#"<a class="word" href="{}" aria-label="Rule broken: {}">Rule broken</a>"#,
                 href(Source::Broken(lesson)),
                 lesson.title
             )
