@@ -1,6 +1,7 @@
 //! Plays the scenes of the Goals page, one at a time. Each scene runs in a task of the gateway. The task always undoes
 //! the scene's changes, even after a failure. So the cluster is restored even if the user leaves the page.
 
+mod clock;
 mod dedup;
 mod detection;
 mod line;
@@ -24,12 +25,22 @@ use wiber_api::{
 use wiber_client::Client;
 
 use self::stage::Stage;
-use crate::{cluster::now_ms, faults::Faults};
+use crate::{cluster::now_ms, faults::Faults, trace::Act};
 
 /// A scene that takes longer fails, and its changes are undone.
 const SCENE_TIMEOUT: Duration = Duration::from_secs(40);
 
-type SharedRun = Arc<Mutex<SceneRun>>;
+/// A run of a scene, and what its replay needs.
+#[derive(Clone)]
+pub(crate) struct SceneRecord {
+    pub(crate) run: SceneRun,
+    /// The start of the run in cluster time. It is measured before the first act.
+    pub(crate) began_us: i64,
+    /// Oldest first.
+    pub(crate) acts: Vec<Act>,
+}
+
+type SharedRecord = Arc<Mutex<SceneRecord>>;
 
 pub(crate) struct Goals {
     faults: Faults,
@@ -37,7 +48,7 @@ pub(crate) struct Goals {
     closing: CancellationToken,
     /// A scene holds the only permit until its changes are undone.
     turn: Arc<Semaphore>,
-    runs: Mutex<[Option<SharedRun>; Scene::ALL_WITH_NAMES.len()]>,
+    records: Mutex<[Option<SharedRecord>; Scene::ALL_WITH_NAMES.len()]>,
 }
 
 impl Goals {
@@ -47,15 +58,24 @@ impl Goals {
             client,
             closing,
             turn: Semaphore::new(1).into(),
-            runs: Mutex::default(),
+            records: Mutex::default(),
         })
     }
 
     pub(crate) fn runs(&self) -> SceneRuns {
-        let runs = self.runs.lock();
+        let records = self.records.lock();
         SceneRuns {
-            runs: runs.iter().flatten().map(|run| run.lock().clone()).collect(),
+            runs: records
+                .iter()
+                .flatten()
+                .map(|record| record.lock().run.clone())
+                .collect(),
         }
+    }
+
+    /// Returns the newest run of `scene`.
+    pub(crate) fn record_of(&self, scene: Scene) -> Option<SceneRecord> {
+        Some(self.records.lock()[scene as usize].as_ref()?.lock().clone())
     }
 
     /// Begins a scene, unless another scene is playing or the scene is unsafe for this cluster.
@@ -64,16 +84,21 @@ impl Goals {
         let turn =
             turn.map_err(|_| ServiceError::WrongState("Another scene is still playing.".to_owned()))?;
         let (scene, cast) = (request.scene, self.choose_scene_nodes(request)?);
-        let run = Arc::new(Mutex::new(SceneRun {
+        let run = SceneRun {
             scene,
             began_ms: now_ms(),
             steps: Vec::new(),
             findings: None,
             problems: Vec::new(),
             is_over: false,
+        };
+        let record = Arc::new(Mutex::new(SceneRecord {
+            run,
+            began_us: 0,
+            acts: Vec::new(),
         }));
-        self.runs.lock()[scene as usize] = Some(run.clone());
-        let stage = Stage::new(self.faults.clone(), self.client.clone(), cast, run.clone());
+        self.records.lock()[scene as usize] = Some(record.clone());
+        let stage = Stage::new(self.faults.clone(), self.client.clone(), cast, record.clone());
         let closing = self.closing.clone();
         tokio::spawn(async move {
             let played = tokio::select! {
@@ -83,12 +108,17 @@ impl Goals {
                 played = play(scene, &stage) => played,
             };
             match played {
-                Ok(findings) => run.lock().findings = Some(findings),
-                Err(error) => stage.record_if_error("The scene has failed", Err(error)),
+                Ok(findings) => record.lock().run.findings = Some(findings),
+                Err(error) => {
+                    stage.record_if_error("The scene has failed", Err(error));
+                    let why =
+                        "The gateway now undoes the scene’s changes. The scene’s page gives the reason.";
+                    stage.tell_now("The scene has failed.".to_owned(), why).await;
+                }
             }
             stage.undo_changes(&closing).await;
             drop(turn);
-            run.lock().is_over = true;
+            record.lock().run.is_over = true;
         });
         Ok(())
     }
@@ -125,6 +155,7 @@ impl Goals {
 }
 
 async fn play(scene: Scene, stage: &Stage) -> anyhow::Result<SceneFindings> {
+    stage.measure_cluster_time().await?;
     let playing = match scene {
         Scene::Detection => detection::play(stage).boxed(),
         Scene::Recovery => recovery::play(stage).boxed(),

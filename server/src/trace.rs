@@ -17,7 +17,7 @@ use wiber_protocol::event::TraceEvent;
 pub(crate) use self::{
     archive::{Archive, TracePage},
     message::TracedMessage,
-    replay::{RecordedNodes, Subject},
+    replay::{Act, Effect, RecordedNodes, Subject},
 };
 
 /// A copy of a part of the archive. It can be searched without holding the archive's lock.

@@ -21,6 +21,10 @@ const MAX_ROUNDS: usize = 64;
 pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
     let old = &stage.cast.target;
     let before = await_suspicion_levels(stage, "answers", false).await?;
+    let why = "Each node measures how regularly it hears from the others. Its suspicion φ grows with every silence.";
+    stage
+        .tell_now(format!("{old} leads, and the other nodes trust it."), why)
+        .await;
     stage.freeze().await?;
     let frozen_at = Instant::now();
     let (new, suspicions) = sample_until_elected(stage).await?;
@@ -28,8 +32,11 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
     let meanwhile = await_suspicion_levels(stage, "is frozen", true).await?;
     stage.revive().await?;
     let after = await_suspicion_levels(stage, "answers again", false).await?;
+    let summary = format!("{old} fell silent, and {new} took over within {took_ms:.0} ms.");
+    let why = "Silence does not tell a dead node from a slow one. A wrong suspicion costs an election, but no stored message.";
+    stage.tell_now(summary.clone(), why).await;
     Ok(SceneFindings {
-        summary: format!("{old} fell silent, and {new} took over within {took_ms:.0} ms."),
+        summary,
         rows: vec![before, meanwhile, after],
         suspicions,
         ..SceneFindings::default()

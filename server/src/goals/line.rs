@@ -26,9 +26,24 @@ pub(super) struct Exchange {
     pub took_ms: f64,
 }
 
+/// The answer to `PUBLISH`.
+pub(super) struct Receipt<'a> {
+    /// `published` or `duplicate`.
+    pub outcome: &'a str,
+    pub offset: &'a str,
+}
+
 impl Exchange {
     pub(super) fn is_ok(&self) -> bool {
         self.answer.starts_with("OK ")
+    }
+
+    /// Parses the answer to `PUBLISH`.
+    pub(super) fn receipt(&self) -> anyhow::Result<Receipt<'_>> {
+        match self.answer.split(' ').collect::<Vec<_>>()[..] {
+            ["OK", outcome, _, offset, ..] => Ok(Receipt { outcome, offset }),
+            _ => anyhow::bail!("the answer to `{}` was `{}`", self.command, self.answer),
+        }
     }
 
     pub(super) fn require_ok(self) -> anyhow::Result<Self> {

@@ -3,11 +3,11 @@
 
 use wiber_api::{
     goals::{ReadingRow, SceneFindings, SceneReading},
-    words::{count_with_noun, join_with_and, millis},
+    words::{NBSP, count_with_noun, millis},
 };
-use wiber_protocol::status::{Fault, FaultKind};
 
 use super::{line::Exchange, stage::Stage};
+use crate::trace::Act;
 
 /// A successful read is timed this many times, because a single measurement below a millisecond is mostly noise.
 const ROUNDS: usize = 31;
@@ -15,35 +15,45 @@ const ROUNDS: usize = 31;
 const WARM_UP_ROUNDS: usize = 4;
 
 pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
-    let (node, others) = (&stage.cast.target, stage.cast.other_voters());
+    let node = &stage.cast.target;
     stage.create_topic().await?;
     stage
-        .publish(&stage.cast.leader, "first", "The door is open")
+        .publish(&stage.cast.leader, "door-open", "The door is open")
         .await?;
     stage.add_step("Stored the first message.", &[]);
     stage.read_current(node).await?;
+    let why =
+        "The scene reads this topic on one node in two ways: with a local read, and with a strong read.";
+    stage
+        .tell_now(format!("{node} has the first message, “The door is open”."), why)
+        .await;
     let connected = compare_reads(stage, "is connected", 1).await?;
-    for other in &others {
-        stage
-            .inject(Fault::new(FaultKind::Cut, node, Some(other), 1))
-            .await?;
-        stage
-            .inject(Fault::new(FaultKind::Cut, other, Some(node), 1))
-            .await?;
-    }
-    stage.add_step(&format!("Cut {node} off from {}.", join_with_and(&others)), &[]);
+    stage.cut_off().await?;
     let leader = stage.await_other_leader().await?;
-    stage.publish(&leader, "second", "The door is closed").await?;
+    let sentence = format!("A client sends a second message, “The door is closed”, to {leader}.");
+    let why = "The leader needs only a majority, so it does not wait for the missing node.";
+    stage.tell(Act::new(stage.timestamp_us().await, sentence, why).showing_replication());
+    stage
+        .publish(&leader, "door-closed", "The door is closed")
+        .await?;
     stage.add_step(&format!("Stored a second message through {leader}."), &[]);
     let cut_off = compare_reads(stage, "is cut off", 2).await?;
     stage.heal().await?;
     stage.read_current(node).await?;
+    let why = "The node has received the entries that it missed. Its own copy is current again.";
+    stage
+        .tell_now(format!("{node} has caught up, and has the second message."), why)
+        .await;
     let healed = compare_reads(stage, "is back", 2).await?;
+    let summary = format!(
+        "While {node} was cut off, a local read got {}, and a strong read got {}.",
+        cut_off.readings[0].value, cut_off.readings[1].value
+    );
+    let why =
+        "A local read always answers, but can be out of date. A strong read is current, or it is refused.";
+    stage.tell_now(summary.clone(), why).await;
     Ok(SceneFindings {
-        summary: format!(
-            "While {node} was cut off, a local read got {}, and a strong read got {}.",
-            cut_off.readings[0].value, cut_off.readings[1].value
-        ),
+        summary,
         rows: vec![connected, cut_off, healed],
         ..SceneFindings::default()
     })
@@ -52,18 +62,56 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
 /// Does a local and a strong read. `stored` is the number of messages that the cluster has acknowledged.
 async fn compare_reads(stage: &Stage, phase: &str, stored: u64) -> anyhow::Result<ReadingRow> {
     let node = &stage.cast.target;
+    // A local read is answered at once, while a strong read can wait for its timeout.
+    let at_us = stage.timestamp_us().await;
     let [local, strong] = median_reads(stage).await?;
-    stage.add_step(
-        &format!("Read from {node} in both ways, in turns on one warm connection."),
-        &[&local, &strong],
+    let why_local = if local.records < stored {
+        "This answer is out of date, and the node cannot know that. The reader believes that the door is open."
+    } else {
+        "The node answers from its own copy, and asks no other node."
+    };
+    let why_strong = if strong.is_ok() {
+        "The leader first confirms with a majority what is committed. That takes a round trip."
+    } else {
+        "The node reaches no majority, so it cannot know whether its copy is current. It refuses to guess."
+    };
+    stage.tell(Act::new(
+        at_us,
+        format!("A local read on {node} {}.", outcome(&local, stored)),
+        why_local,
+    ));
+    let sentence = format!("A strong read on {node} {}.", outcome(&strong, stored));
+    stage.tell_now(sentence, why_strong).await;
+    let readings = vec![
+        reading("local read", &local, stored),
+        reading("strong read", &strong, stored),
+    ];
+    let step = format!(
+        "On {node}, a local read got {}, and a strong read got {}.",
+        readings[0].value, readings[1].value
     );
+    stage.add_step(&step, &[&local, &strong]);
     Ok(ReadingRow {
         title: format!("{node} {phase}"),
-        readings: vec![
-            reading("local read", &local, stored),
-            reading("strong read", &strong, stored),
-        ],
+        readings,
     })
+}
+
+fn outcome(read: &Exchange, stored: u64) -> String {
+    let took = millis(read.took_ms);
+    if read.is_ok() {
+        format!("gets {}, in {took}{NBSP}ms", share(read, stored))
+    } else {
+        format!("is refused, after {took}{NBSP}ms")
+    }
+}
+
+fn share(read: &Exchange, stored: u64) -> String {
+    format!(
+        "{} of {}",
+        read.records,
+        count_with_noun(stored, "message", "messages")
+    )
 }
 
 /// Repeats a local and a strong read, and returns the read with the median duration of each kind. The two kinds
@@ -94,15 +142,10 @@ fn reading(label: &str, read: &Exchange, stored: u64) -> SceneReading {
     if !read.is_ok() {
         return SceneReading::new(label, "a refusal", &format!("after {took} ms")).alarm_if(true);
     }
-    let value = format!(
-        "{} of {}",
-        read.records,
-        count_with_noun(stored, "message", "messages")
-    );
     let age = if is_stale { "out of date" } else { "current" };
     SceneReading::new(
         label,
-        &value,
+        &share(read, stored),
         &format!("in {took} ms (median of {ROUNDS}), {age}"),
     )
     .alarm_if(is_stale)

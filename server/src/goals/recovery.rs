@@ -6,12 +6,12 @@ use std::ops::RangeInclusive;
 use anyhow::Context as _;
 use wiber_api::{
     goals::{ReadingRow, SceneFindings, SceneReading},
-    view::ClusterView,
     words::{bytes, count_with_noun, group_digits},
 };
 use wiber_protocol::status::{EntryMark, NodeStatus, RecoveredLog};
 
 use super::stage::Stage;
+use crate::trace::Act;
 
 /// The number of messages that are published before the kill. `TOTAL_MESSAGES` also counts those after it.
 const MESSAGES_BEFORE_KILL: u64 = 3;
@@ -25,31 +25,57 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
     publish(stage, &stage.cast.leader, 1..=MESSAGES_BEFORE_KILL).await?;
     let before = stage.read_current(node).await?;
     stage.add_step(&format!("{node} has {} messages.", before.records), &[&before]);
+    let why = "A node writes each entry to its disk before it confirms the entry.";
+    stage
+        .tell_now(format!("{node} has {} messages.", before.records), why)
+        .await;
     stage.kill().await?;
     let leader = stage.await_other_leader().await?;
     publish(stage, &leader, MESSAGES_BEFORE_KILL + 1..=TOTAL_MESSAGES).await?;
-    stage.revive().await?;
+    let missed = TOTAL_MESSAGES - MESSAGES_BEFORE_KILL;
+    let why = "The other nodes are a majority, so they go on committing.";
+    stage
+        .tell_now(
+            format!("{leader} stores {missed} more messages, which {node} misses."),
+            why,
+        )
+        .await;
+    let started_us = stage.revive().await?;
     let after = stage.read_current(node).await?;
     stage.add_step(&format!("{node} has {} messages.", after.records), &[&after]);
-    // The view lags behind the node, so wait for a status from after the read.
-    let read_at_ms = crate::cluster::now_ms();
-    let current = |view: &ClusterView| {
-        let status = view.node(node)?.live_status()?;
-        (status.at_us / 1_000 > read_at_ms).then(|| status.clone())
-    };
-    let status = stage
-        .wait_for_view("the status of the restarted node", current)
-        .await?;
+    let why = "The node has applied the entries that it missed, so its copy is current again.";
+    stage
+        .tell_now(
+            format!(
+                "{node} has caught up: a read gets {} of {TOTAL_MESSAGES} messages.",
+                after.records
+            ),
+            why,
+        )
+        .await;
+    let status = stage.await_report_of_target().await?;
     let disk = status
         .recovered
         .with_context(|| format!("{node} runs an older version, which does not report what it found"))?;
-    Ok(findings(&status, disk, &leader, [before.records, after.records]))
+    // The node reads its disk at its start, but reports the result later.
+    if let Some(at_us) = started_us {
+        let sentence = format!(
+            "{node} finds its log on its disk, up to entry {}.",
+            group_digits(disk.last_index)
+        );
+        let why = "The crash has lost no entry that the node had confirmed. Later entries must come from the leader.";
+        stage.tell(Act::new(at_us, sentence, why).showing_replication());
+    }
+    let findings = findings(&status, disk, &leader, [before.records, after.records]);
+    let why = "Recovery needs no backup: the disk has the older entries, and the leader has the rest.";
+    stage.tell_now(findings.summary.clone(), why).await;
+    Ok(findings)
 }
 
 async fn publish(stage: &Stage, leader: &str, numbers: RangeInclusive<u64>) -> anyhow::Result<()> {
     for number in numbers.clone() {
         stage
-            .publish(leader, &format!("m-{number}"), "Remember me")
+            .publish(leader, &format!("note-{number}"), "Remember me")
             .await?;
     }
     stage.add_step(

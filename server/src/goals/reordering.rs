@@ -2,22 +2,26 @@
 //! follower. The scene opens one subscriber for each window in `WINDOWS_MS`, and each subscriber receives all messages.
 //! So every position of the page's slider shows real deliveries.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use anyhow::Context as _;
 use futures_util::future::try_join_all;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 use wiber_api::{
-    goals::{SceneFindings, SeenMessage, WINDOWS_MS},
-    words::join_with_and,
+    goals::{SceneFindings, SceneNodes, SeenMessage, WINDOWS_MS},
+    stage::Hop,
+    words::{NBSP, join_with_and},
 };
-use wiber_protocol::status::{Fault, FaultKind};
 
 use super::{
     line::{LineConnection, ms_since},
     stage::Stage,
 };
+use crate::trace::Act;
 
 /// For each round, the link's delay in milliseconds and the ids of the messages. Only the first message of a round
 /// travels over the delayed link.
@@ -49,8 +53,12 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
         .into_iter()
         .map(|all| all.into_iter().map(|(seen, _)| seen).collect())
         .collect();
+    tell_deliveries(stage, &received).await;
+    let summary = summary(&sent, &received);
+    let why = "A window restores the order if it is longer than the delay. Its price is that messages can wait so long.";
+    stage.tell_now(summary.clone(), why).await;
     Ok(SceneFindings {
-        summary: summary(&sent, &received),
+        summary,
         sent,
         received,
         ..SceneFindings::default()
@@ -78,6 +86,13 @@ async fn subscribe(stage: &Stage) -> anyhow::Result<Vec<LineConnection>> {
         lines.len()
     );
     stage.add_step(&text, last.as_ref().as_slice());
+    let why =
+        "A window is how long the node may hold a message back, to wait for messages that were sent earlier.";
+    let sentence = format!(
+        "{} readers subscribe on {leader}, each with another window.",
+        lines.len()
+    );
+    stage.tell_now(sentence, why).await;
     Ok(lines)
 }
 
@@ -93,18 +108,17 @@ fn seen_message(id: &str, began: Instant, is_late: bool) -> SeenMessage {
 async fn send(stage: &Stage, began: Instant) -> anyhow::Result<Vec<SeenMessage>> {
     let (follower, leader, mut sent) = (&stage.cast.target, &stage.cast.leader, Vec::new());
     for (delay_ms, ids) in ROUNDS {
-        stage
-            .inject(Fault::new(FaultKind::Delay, follower, Some(leader), delay_ms))
-            .await?;
-        stage.add_step(
-            &format!("Delayed the link from {follower} to {leader} by {delay_ms} ms."),
-            &[],
-        );
+        stage.delay(delay_ms).await?;
+        let is_under_way = &AtomicBool::new(true);
         let publish = |place: u32| async move {
             sleep(MESSAGE_INTERVAL * place).await;
-            let message = seen_message(ids[place as usize], began, false);
-            let node = if message.is_delayed { follower } else { leader };
-            stage.publish(node, &message.id, &message.id).await?;
+            let id = ids[place as usize];
+            let message = seen_message(id, began, false);
+            if message.is_delayed {
+                publish_on_follower(stage, id, is_under_way).await?;
+            } else {
+                publish_on_leader(stage, id, ids[0], is_under_way).await?;
+            }
             anyhow::Ok(message)
         };
         sent.extend(try_join_all([0, 1, 2].map(publish)).await?);
@@ -119,6 +133,73 @@ async fn send(stage: &Stage, began: Instant) -> anyhow::Result<Vec<SeenMessage>>
     }
     stage.heal().await?;
     Ok(sent)
+}
+
+/// Publishes over the delayed link, and then clears `is_under_way`.
+async fn publish_on_follower(stage: &Stage, id: &str, is_under_way: &AtomicBool) -> anyhow::Result<()> {
+    let SceneNodes { target, leader, .. } = &stage.cast;
+    let sentence = format!("{id} is published on {target}, which passes it to the leader {leader}.");
+    let why =
+        "The first node stamps the message with its time of origin. Then the message takes the slow link.";
+    let hop = Hop::new(target, leader, id.to_owned(), false);
+    stage.tell(Act::new(stage.timestamp_us().await, sentence, why).with_hop(hop));
+    let publish = stage.publish(target, id, id).await?;
+    is_under_way.store(false, Ordering::Relaxed);
+    let sentence = format!(
+        "{id} has reached {leader}, and is stored at offset {}.",
+        publish.receipt()?.offset
+    );
+    let why = "The leader stores messages in the order of their arrival. Each keeps its time of origin.";
+    stage.tell_now(sentence, why).await;
+    Ok(())
+}
+
+/// Publishes on the leader. `is_under_way` says whether the message `delayed` is still unconfirmed.
+async fn publish_on_leader(
+    stage: &Stage,
+    id: &str,
+    delayed: &str,
+    is_under_way: &AtomicBool,
+) -> anyhow::Result<()> {
+    let SceneNodes { target, leader, .. } = &stage.cast;
+    let publish = stage.publish(leader, id, id).await?;
+    let offset = publish.receipt()?.offset;
+    let at_us = stage.timestamp_us().await;
+    let why = "This message was sent later, but it does not need the slow link.";
+    stage.tell(if is_under_way.load(Ordering::Relaxed) {
+        let sentence =
+            format!("{id} is published on {leader}, overtakes {delayed}, and is stored at offset {offset}.");
+        Act::new(at_us, sentence, why).with_hop(Hop::new(target, leader, delayed.to_owned(), false))
+    } else {
+        Act::new(
+            at_us,
+            format!("{id} is published on {leader}, and is stored at offset {offset}."),
+            why,
+        )
+    });
+    Ok(())
+}
+
+/// Tells each order of delivery once, with the narrowest window that produced it.
+async fn tell_deliveries(stage: &Stage, received: &[Vec<SeenMessage>]) {
+    let mut deliveries: Vec<_> = WINDOWS_MS.into_iter().zip(received).collect();
+    deliveries.dedup_by_key(|(_, messages)| order(messages));
+    for (window_ms, messages) in deliveries {
+        let reader = match window_ms {
+            0 => "without a window".to_owned(),
+            _ => format!("with a window of {window_ms}{NBSP}ms"),
+        };
+        let why = if window_ms == 0 {
+            "This is the order of the log."
+        } else if messages.iter().any(|message| message.is_late) {
+            "The node sorts by time of origin. A message that misses the window is still delivered, and marked as late."
+        } else {
+            "The node has held the later messages back until the delayed ones arrived."
+        };
+        stage
+            .tell_now(format!("The reader {reader} got {}.", order(messages)), why)
+            .await;
+    }
 }
 
 /// Returns the scene's messages in delivery order, each with its `corrected_ts`.
@@ -139,14 +220,12 @@ async fn receive(mut line: LineConnection, began: Instant) -> anyhow::Result<Vec
     Ok(received)
 }
 
+fn order(messages: &[SeenMessage]) -> String {
+    let ids: Vec<_> = messages.iter().map(|message| &*message.id).collect();
+    ids.join(" ")
+}
+
 fn summary(sent: &[SeenMessage], received: &[Vec<SeenMessage>]) -> String {
-    let order = |messages: &[SeenMessage]| {
-        messages
-            .iter()
-            .map(|message| &*message.id)
-            .collect::<Vec<_>>()
-            .join(" ")
-    };
     let cure = match received
         .iter()
         .position(|messages| order(messages) == order(sent))

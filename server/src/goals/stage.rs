@@ -1,9 +1,13 @@
 //! The actions that a demonstration can perform on the cluster. Each change is noted before it is made, and all changes
 //! are undone at the end.
+//!
+//! A scene reports in two forms. Its *steps* are the log on its page, with the commands and their answers. Its *acts*
+//! are the sentences that its replay adds to the trace.
 
-use std::time::Duration;
+use std::{sync::OnceLock, time::Duration};
 
 use anyhow::{Context as _, ensure};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -11,19 +15,26 @@ use wiber_api::{
     goals::{SceneNodes, SceneStep, SuspicionSample},
     service::{NodeAction, ServiceError},
     view::ClusterView,
+    words::{NBSP, join_with_and},
 };
 use wiber_client::Client;
 use wiber_net::admin;
 use wiber_protocol::{
-    status::{Fault, NodeStatus},
+    status::{Fault, FaultKind, NodeStatus},
     topic_op::TopicSettings,
 };
 
 use super::{
-    SharedRun,
+    SharedRecord,
+    clock::Bounds,
     line::{Exchange, LineConnection, ms_since},
 };
-use crate::{cluster::now_ms, faults::Faults, own_cluster::OwnCluster};
+use crate::{
+    cluster::now_ms,
+    faults::Faults,
+    own_cluster::OwnCluster,
+    trace::{Act, Effect},
+};
 
 /// The description that marks a scene's topic. Only topics with this description are deleted.
 const SCENE_TOPIC_DESCRIPTION: &str = "a scene of the Goals page";
@@ -36,6 +47,8 @@ const LEFTOVER_AGE_S: i64 = 600;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+/// The number of round trips to each voter that measure cluster time.
+const CLOCK_ROUND_TRIPS: usize = 3;
 
 #[derive(Default)]
 struct Changes {
@@ -51,8 +64,10 @@ pub(super) struct Stage {
     pub topic: String,
     faults: Faults,
     client: Client,
-    run: SharedRun,
+    record: SharedRecord,
     began: Instant,
+    /// `began` in cluster time, once it is measured.
+    began_bounds: OnceLock<Bounds>,
     changes: Mutex<Changes>,
 }
 
@@ -64,15 +79,20 @@ fn is_left_over(topic: &str) -> bool {
     began_s.is_some_and(|began_s| began_s < now_ms() / 1_000 - LEFTOVER_AGE_S)
 }
 
+fn cluster_us(status: &NodeStatus) -> i64 {
+    status.clock.cluster_us.unwrap_or(status.at_us)
+}
+
 impl Stage {
-    pub(super) fn new(faults: Faults, client: Client, cast: SceneNodes, run: SharedRun) -> Self {
+    pub(super) fn new(faults: Faults, client: Client, cast: SceneNodes, record: SharedRecord) -> Self {
         Self {
             cast,
             topic: format!("scene.{}-{:08x}", now_ms() / 1_000, rand::random::<u32>()),
             faults,
             client,
-            run,
+            record,
             began: Instant::now(),
+            began_bounds: OnceLock::new(),
             changes: Mutex::default(),
         }
     }
@@ -84,11 +104,58 @@ impl Stage {
             lines.extend(exchange.command.lines().map(|line| format!("> {line}")));
             lines.push(format!("< {}", exchange.answer));
         }
-        self.run.lock().steps.push(SceneStep {
+        self.record.lock().run.steps.push(SceneStep {
             at_ms: ms_since(self.began),
             text: text.to_owned(),
             lines,
         });
+    }
+
+    /// Measures cluster time on every voter. Must precede the first act.
+    pub(super) async fn measure_cluster_time(&self) -> anyhow::Result<()> {
+        let measured = join_all(self.cast.voters.iter().map(|node| self.measure_clock_of(node))).await;
+        let bounds = measured.into_iter().flatten().reduce(Bounds::span);
+        let bounds = bounds.context("no node answers on its admin port")?;
+        self.record.lock().began_us = self.began_bounds.get_or_init(|| bounds).middle_us();
+        Ok(())
+    }
+
+    async fn measure_clock_of(&self, node: &str) -> Option<Bounds> {
+        let mut measured = Vec::new();
+        for _ in 0..CLOCK_ROUND_TRIPS {
+            let asked = self.began.elapsed();
+            if let Some(status) = self.fetch_status(node).await {
+                measured.push(Bounds::of_round_trip(
+                    asked,
+                    cluster_us(&status),
+                    self.began.elapsed(),
+                ));
+            }
+        }
+        measured.into_iter().reduce(Bounds::intersect)
+    }
+
+    /// Returns the time for an act. Call it just before a cause, or just after a result.
+    pub(super) async fn timestamp_us(&self) -> i64 {
+        match self.began_bounds.get() {
+            Some(bounds) => bounds.timestamp_us(self.began).await,
+            None => 0,
+        }
+    }
+
+    /// Adds an act to the replay, after the acts that have the same time. A run that has failed to measure cluster time
+    /// has no replay.
+    pub(super) fn tell(&self, act: Act) {
+        if self.began_bounds.get().is_none() {
+            return;
+        }
+        let acts = &mut self.record.lock().acts;
+        acts.insert(acts.partition_point(|told| told.at_us <= act.at_us), act);
+    }
+
+    /// Adds an act that has no effect to the replay.
+    pub(super) async fn tell_now(&self, sentence: String, explanation: &'static str) {
+        self.tell(Act::new(self.timestamp_us().await, sentence, explanation));
     }
 
     /// If `result` is an error, adds it to the run, prefixed with the text `failure`.
@@ -96,7 +163,7 @@ impl Stage {
         if let Err(error) = result {
             let problem = format!("{failure}: {}.", format!("{error:#}").trim_end_matches('.'));
             tracing::warn!("Goals page: {problem}");
-            self.run.lock().problems.push(problem);
+            self.record.lock().run.problems.push(problem);
         }
     }
 
@@ -124,6 +191,10 @@ impl Stage {
             ..TopicSettings::default()
         };
         client.create_topic(topic, settings).await?;
+        // No copy of this entry may still be under way when the replay begins.
+        for node in &self.cast.voters {
+            self.read_current(node).await?;
+        }
         self.add_step(&format!("Created the topic {topic}."), &[]);
         Ok(())
     }
@@ -160,14 +231,18 @@ impl Stage {
             .await
     }
 
-    /// Asks `node` how strongly it suspects the target. Returns `None` if it does not say, which leaves a gap in the figure.
-    pub(super) async fn suspicion_of_target(&self, node: &str) -> Option<SuspicionSample> {
+    async fn fetch_status(&self, node: &str) -> Option<NodeStatus> {
         let spec = self.faults.supervisor.running_spec(node).ok()?;
-        let asked = self.began.elapsed();
         let (_, body) = admin::fetch(&spec, admin::get("/status"), STATUS_TIMEOUT)
             .await
             .ok()?;
-        let peers = serde_json::from_slice::<NodeStatus>(&body).ok()?.peers;
+        serde_json::from_slice(&body).ok()
+    }
+
+    /// Asks `node` how strongly it suspects the target. Returns `None` if it does not say, which leaves a gap in the figure.
+    pub(super) async fn suspicion_of_target(&self, node: &str) -> Option<SuspicionSample> {
+        let asked = self.began.elapsed();
+        let peers = self.fetch_status(node).await?.peers;
         let peer = peers.into_iter().find(|peer| peer.id == self.cast.target)?;
         Some(SuspicionSample {
             at_us: ((asked + self.began.elapsed()) / 2).as_micros().try_into().ok()?,
@@ -196,6 +271,18 @@ impl Stage {
         }
     }
 
+    /// Waits until the gateway has a status of the target from after this call, and returns that status.
+    pub(super) async fn await_report_of_target(&self) -> anyhow::Result<NodeStatus> {
+        let target = &self.cast.target;
+        let since_us = self.timestamp_us().await;
+        let current = |view: &ClusterView| {
+            let status = view.node(target)?.live_status()?;
+            (cluster_us(status) > since_us).then(|| status.clone())
+        };
+        self.wait_for_view(&format!("the status of {target}"), current)
+            .await
+    }
+
     /// Waits until a node other than the target leads, and returns its name.
     pub(super) async fn await_other_leader(&self) -> anyhow::Result<String> {
         let find = |view: &ClusterView| {
@@ -209,56 +296,131 @@ impl Stage {
         Ok(leader)
     }
 
-    pub(super) async fn inject(&self, fault: Fault) -> anyhow::Result<()> {
-        fault.clone().apply_to(&mut self.changes.lock().faults);
-        Ok(self.faults.set(&fault).await?)
+    /// Injects `faults`. Returns the time and the effect for the act that tells of them.
+    async fn inject(&self, faults: Vec<Fault>) -> anyhow::Result<(i64, Effect)> {
+        let at_us = self.timestamp_us().await;
+        for fault in faults {
+            fault.clone().apply_to(&mut self.changes.lock().faults);
+            self.faults.set(&fault).await?;
+        }
+        Ok((at_us, Effect::Links(self.changes.lock().faults.clone())))
+    }
+
+    /// Cuts all links between the target and the other voters.
+    pub(super) async fn cut_off(&self) -> anyhow::Result<()> {
+        let target = self.cast.target.as_str();
+        let others = self.cast.other_voters();
+        let links = others
+            .iter()
+            .flat_map(|other| [(target, *other), (*other, target)]);
+        let cuts = links
+            .map(|(from, to)| Fault::new(FaultKind::Cut, from, Some(to), 1))
+            .collect();
+        let (at_us, effect) = self.inject(cuts).await?;
+        let others = join_with_and(&others);
+        self.add_step(&format!("Cut {target} off from {others}."), &[]);
+        let why =
+            "No node is told. Clients still reach every node, and the other nodes are still a majority.";
+        self.tell(Act::new(at_us, format!("{target} is cut off from {others}."), why).with_effect(effect));
+        Ok(())
+    }
+
+    /// Delays the link from the target to the leader.
+    pub(super) async fn delay(&self, delay_ms: i32) -> anyhow::Result<()> {
+        let SceneNodes { target, leader, .. } = &self.cast;
+        let fault = Fault::new(FaultKind::Delay, target, Some(leader), delay_ms);
+        let (at_us, effect) = self.inject(vec![fault]).await?;
+        let link = format!("link from {target} to {leader}");
+        self.add_step(&format!("Delayed the {link} by {delay_ms} ms."), &[]);
+        let sentence = format!("The {link} is delayed by {delay_ms}{NBSP}ms.");
+        let why = "The link loses nothing, but everything on it arrives late.";
+        self.tell(Act::new(at_us, sentence, why).with_effect(effect));
+        Ok(())
     }
 
     /// Heals the scene's own faults.
     pub(super) async fn heal(&self) -> anyhow::Result<()> {
         let faults = self.changes.lock().faults.clone();
-        if !faults.is_empty() {
-            let problems = self.faults.heal(&faults).await;
-            ensure!(problems.is_empty(), problems.join(" "));
-            self.changes.lock().faults.clear();
-            self.add_step(&format!("Healed the links of {}.", self.cast.target), &[]);
+        if faults.is_empty() {
+            return Ok(());
         }
+        let target = &self.cast.target;
+        let at_us = self.timestamp_us().await;
+        let problems = self.faults.heal(&faults).await;
+        ensure!(problems.is_empty(), problems.join(" "));
+        self.changes.lock().faults.clear();
+        self.add_step(&format!("Healed the links of {target}."), &[]);
+        let sentence = format!("The links of {target} are healed.");
+        let act = if faults.iter().any(|fault| fault.kind == FaultKind::Cut) {
+            let why = "The leader has kept trying to reach this node. Now its entries get through.";
+            Act::new(at_us, sentence, why).showing_replication()
+        } else {
+            Act::new(
+                at_us,
+                sentence,
+                "The log keeps the order in which the messages reached the leader.",
+            )
+        };
+        self.tell(act.with_effect(Effect::Links(faults.iter().map(Fault::healed).collect())));
         Ok(())
     }
 
     pub(super) async fn kill(&self) -> anyhow::Result<()> {
+        // A killed process takes its unsent trace events with it, and the replay needs them.
+        self.await_report_of_target().await?;
+        let target = &self.cast.target;
         self.changes.lock().revival = Some(NodeAction::Start);
-        Ok(self.act(NodeAction::Kill, "was killed with SIGKILL").await?)
+        let at_us = self.act(NodeAction::Kill, "was killed with SIGKILL").await?;
+        let why = "Its memory is gone. Its disk keeps the log and the vote.";
+        let act = Act::new(at_us, format!("{target} is killed."), why);
+        self.tell(act.with_effect(Effect::Killed(target.clone())));
+        Ok(())
     }
 
     pub(super) async fn freeze(&self) -> anyhow::Result<()> {
+        let target = &self.cast.target;
         self.changes.lock().revival = Some(NodeAction::Resume);
-        Ok(self
-            .act(
-                NodeAction::Freeze,
-                "was frozen with SIGSTOP. Its connections stay open",
-            )
-            .await?)
-    }
-
-    /// Starts or resumes the target, if the scene has killed or frozen it.
-    pub(super) async fn revive(&self) -> anyhow::Result<()> {
-        let Some(action) = self.changes.lock().revival else {
-            return Ok(());
-        };
-        match self.act(action, "runs again").await {
-            // `WrongState` means that somebody else has acted on the node meanwhile.
-            Ok(()) | Err(ServiceError::WrongState(_)) => self.changes.lock().revival = None,
-            Err(error) => return Err(error.into()),
-        }
+        let done = "was frozen with SIGSTOP. Its connections stay open";
+        let at_us = self.act(NodeAction::Freeze, done).await?;
+        let why = "Its connections stay open, so only its silence tells the others.";
+        let act = Act::new(at_us, format!("{target} is frozen."), why);
+        self.tell(act.with_effect(Effect::Frozen(target.clone())));
         Ok(())
     }
 
-    async fn act(&self, action: NodeAction, done: &str) -> Result<(), ServiceError> {
+    /// Starts or resumes the target, if the scene has killed or frozen it. Returns the time of that act.
+    pub(super) async fn revive(&self) -> anyhow::Result<Option<i64>> {
+        let Some(action) = self.changes.lock().revival else {
+            return Ok(None);
+        };
+        let at_us = match self.act(action, "runs again").await {
+            Ok(at_us) => Some(at_us),
+            // Somebody else has acted on the node meanwhile.
+            Err(ServiceError::WrongState(_)) => None,
+            Err(error) => return Err(error.into()),
+        };
+        self.changes.lock().revival = None;
+        let target = self.cast.target.clone();
+        if let Some(at_us) = at_us {
+            self.tell(if action == NodeAction::Start {
+                let why = "It reads its log and its vote from its disk, and waits for a leader.";
+                Act::new(at_us, format!("{target} starts again."), why).with_effect(Effect::Started(target))
+            } else {
+                let why =
+                    "It has noticed nothing. It believes that it leads, until it hears of a newer term.";
+                Act::new(at_us, format!("{target} runs again."), why).with_effect(Effect::Resumed(target))
+            });
+        }
+        Ok(at_us)
+    }
+
+    /// Acts on the target's process. Returns the time for the act that tells of it.
+    async fn act(&self, action: NodeAction, done: &str) -> Result<i64, ServiceError> {
         let target = &self.cast.target;
+        let at_us = self.timestamp_us().await;
         self.faults.supervisor.act(target.clone(), action).await?;
         self.add_step(&format!("{target} {done}."), &[]);
-        Ok(())
+        Ok(at_us)
     }
 
     async fn delete_topic(&self) -> anyhow::Result<()> {
@@ -275,7 +437,7 @@ impl Stage {
     pub(super) async fn undo_changes(&self, closing: &CancellationToken) {
         self.record_if_error("A fault is not healed", self.heal().await);
         if !closing.is_cancelled() {
-            self.record_if_error("A node does not run again", self.revive().await);
+            self.record_if_error("A node does not run again", self.revive().await.map(drop));
         }
         self.record_if_error(
             "The scene’s topic stays until a later scene deletes it",

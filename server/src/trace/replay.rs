@@ -2,14 +2,16 @@
 //!
 //! The recorded frames say when a process ended or a fault began, but they skip whole elections and commits. The trace
 //! has these. So before each frame, the events that it covers are played on the previous frame, each after its causes.
+//! A scene's own acts are placed among these events by their times.
 
+mod acts;
 mod nodes;
 mod order;
 #[cfg(test)]
 mod tests;
 mod texts;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use wiber_api::{
     goals::SuspicionSample,
@@ -18,10 +20,11 @@ use wiber_api::{
 };
 use wiber_protocol::event::{EventKind, Leg, RpcKind, TraceEvent};
 
+pub(crate) use self::acts::{Act, Effect};
 use self::{order::CausalOrder, texts::Telling};
 use super::{TraceExcerpt, message::TracedMessage};
 
-/// A longer replay ends after this many steps.
+/// After this many steps, only the acts of a scene get further steps.
 const MAX_STEPS: usize = 150;
 /// A suspicion gets a step each time that it has risen by this much.
 const PHI_STEP: f64 = 1.2;
@@ -34,13 +37,25 @@ pub(crate) struct RecordedNodes {
     pub(crate) nodes: Vec<NodeView>,
 }
 
+impl RecordedNodes {
+    /// Returns the latest cluster time of which the frame can know.
+    fn horizon_us(&self) -> i64 {
+        let statuses = self.nodes.iter().filter_map(NodeView::live_status);
+        let reported = statuses.filter_map(|status| status.clock.cluster_us);
+        reported.fold(self.at_us, i64::max)
+    }
+}
+
 /// What a replay is about.
 pub(crate) enum Subject {
     Message(TracedMessage),
-    /// All that happened since `began_us`, in cluster time.
+    /// A run of a scene, from its first act to its last.
     Scene {
+        /// The cluster time from which the times of `suspicions` count.
         began_us: i64,
         suspicions: Vec<SuspicionSample>,
+        /// Oldest first.
+        acts: Vec<Act>,
     },
 }
 
@@ -48,7 +63,12 @@ struct Teller<'a> {
     nodes: Vec<NodeView>,
     /// For a message: the events of its way, and the index of its entry.
     way: Option<(Vec<&'a TraceEvent>, u64)>,
-    began_us: i64,
+    /// For a scene: the acts that are still to come.
+    acts: VecDeque<&'a Act>,
+    /// The newest effect of an act.
+    effect: Option<&'a Effect>,
+    /// Whether the newest act asks for steps about replication.
+    shows_replication: bool,
     /// The suspicions that were measured more often than the nodes report, with their times.
     suspicions: Vec<(i64, &'a SuspicionSample)>,
     /// Those of them that are still to come.
@@ -58,13 +78,11 @@ struct Teller<'a> {
     frozen_since: BTreeMap<String, Option<i64>>,
     /// The leaders' requests to append, by their ids.
     appends: BTreeMap<&'a str, &'a TraceEvent>,
-    /// The topics and ids of the messages that publishers have sent.
-    published: BTreeSet<&'a str>,
     steps: Vec<ReplayStep>,
     /// The newest step's words and the nodes that it is about. The same event on another node joins that step.
     newest: Option<(Telling, Vec<String>)>,
-    /// The number of steps up to the last one of the message's way.
-    steps_of_way: usize,
+    /// The number of steps up to the last one of the message's way, or up to the scene's last act.
+    steps_of_subject: usize,
     is_cut_short: bool,
 }
 
@@ -78,35 +96,41 @@ impl TraceExcerpt {
         let (events, Some(first)) = (self.events(), frames.next()) else {
             return Replay::default();
         };
-        let (way, began_us, samples) = match subject {
-            Subject::Message(message) => (
-                Some((self.way_of(&events, message), message.index)),
-                message.received_us,
-                &[][..],
-            ),
-            Subject::Scene { began_us, suspicions } => (None, *began_us, &suspicions[..]),
-        };
         let mut order = CausalOrder::after(&first.nodes, &events);
         let mut teller = Teller {
             nodes: first.nodes,
-            way,
-            began_us,
-            samples: samples
-                .iter()
-                .map(|sample| (began_us + sample.at_us, sample))
-                .collect(),
+            way: None,
+            acts: VecDeque::new(),
+            effect: None,
+            shows_replication: false,
+            samples: VecDeque::new(),
             suspicions: Vec::new(),
             told_phi: 0.0,
             frozen_since: BTreeMap::new(),
             appends: BTreeMap::new(),
-            published: BTreeSet::new(),
             steps: Vec::new(),
             newest: None,
-            steps_of_way: 0,
+            steps_of_subject: 0,
             is_cut_short: false,
         };
+        match subject {
+            Subject::Message(message) => teller.way = Some((self.way_of(&events, message), message.index)),
+            Subject::Scene {
+                began_us,
+                suspicions,
+                acts,
+            } => {
+                teller.acts.extend(acts);
+                let timed = suspicions.iter().map(|sample| (began_us + sample.at_us, sample));
+                teller.samples.extend(timed);
+            }
+        }
         let mut before_us = first.at_us;
-        for frame in frames {
+        for mut frame in frames {
+            teller.act_until(&mut order, frame.horizon_us());
+            if let Some(effect) = teller.effect {
+                effect.impose_on(&mut frame.nodes);
+            }
             let back = nodes::returning(&teller.nodes, &frame.nodes);
             if !back.is_empty() {
                 let (events, at_us) =
@@ -119,6 +143,7 @@ impl TraceExcerpt {
             teller.play_until(order.take_covered_by(&frame.nodes), frame.at_us);
             teller.advance_to(frame);
         }
+        teller.act_until(&mut order, i64::MAX);
         for event in order.take_rest() {
             teller.play(event);
         }
@@ -127,6 +152,31 @@ impl TraceExcerpt {
 }
 
 impl<'a> Teller<'a> {
+    /// Tells the acts up to `until_us`, each after all events before it.
+    fn act_until(&mut self, order: &mut CausalOrder<'a>, until_us: i64) {
+        while let Some(act) = self.acts.pop_front_if(|act| act.at_us <= until_us) {
+            self.play_until(order.take_before(act.at_us), act.at_us);
+            if let Some(effect) = &act.effect {
+                effect.impose_on(&mut self.nodes);
+                self.effect = Some(effect);
+            }
+            let mut picture = self.picture();
+            picture.hops.extend(act.hop.clone());
+            self.steps.push(ReplayStep {
+                at_us: self
+                    .steps
+                    .last()
+                    .map_or(act.at_us, |step| step.at_us.max(act.at_us)),
+                sentence: act.sentence.clone(),
+                explanation: act.explanation.to_owned(),
+                picture,
+            });
+            self.newest = None;
+            self.shows_replication = act.shows_replication;
+            self.steps_of_subject = self.steps.len();
+        }
+    }
+
     fn play_until(&mut self, events: Vec<&'a TraceEvent>, until_us: i64) {
         for event in events {
             self.suspect_before(event.corrected_us);
@@ -162,16 +212,15 @@ impl<'a> Teller<'a> {
                 _ => {}
             }
         }
-        let message = event.detail_text().filter(|_| event.kind == EventKind::Publish);
-        let is_repeat = message.is_some_and(|message| !self.published.insert(message));
         let is_of_way =
             (self.way.as_ref()).is_some_and(|(way, _)| way.iter().any(|own| std::ptr::eq(*own, event)));
         let telling = match &self.way {
             Some((_, index)) if is_of_way => texts::of_message(event, *index, role),
-            Some(_) => texts::of_role(event).filter(|_| !self.steps.is_empty()),
-            None if event.corrected_us < self.began_us => None,
-            None if is_repeat => Some(texts::of_repeat()),
-            None => texts::of_scene(event, role, &self.nodes),
+            _ if self.steps.is_empty() => None,
+            Some(_) => texts::of_role(event),
+            None => texts::of_election(event, &self.nodes).or_else(|| {
+                texts::of_replication(event, role, &self.nodes).filter(|_| self.shows_replication)
+            }),
         };
         match telling {
             Some(telling) => self.tell(event.corrected_us, &event.node, telling),
@@ -180,7 +229,7 @@ impl<'a> Teller<'a> {
             None => {}
         }
         if is_of_way {
-            self.steps_of_way = self.steps.len();
+            self.steps_of_subject = self.steps.len();
         }
     }
 
@@ -195,10 +244,7 @@ impl<'a> Teller<'a> {
         }
         let changes = texts::of_changes(&self.nodes, &frame.nodes);
         self.nodes = nodes::merge(&self.nodes, frame.nodes);
-        let has_begun = self
-            .way
-            .as_ref()
-            .map_or(frame.at_us >= self.began_us, |_| !self.steps.is_empty());
+        let has_begun = !self.steps.is_empty();
         for (node, telling) in changes.into_iter().filter(|_| has_begun) {
             self.tell(frame.at_us, &node, telling);
         }
@@ -258,7 +304,8 @@ impl<'a> Teller<'a> {
         if !who.contains(&name) {
             who.push(name);
         }
-        if let Some(hop) = telling.hop.clone() {
+        if let Some(mut hop) = telling.hop.clone() {
+            hop.is_lost = self.way.is_none() && texts::is_unreachable(&self.nodes, &hop.from, &hop.to);
             picture
                 .hops
                 .retain(|other| (&other.from, &other.to) != (&hop.from, &hop.to));
@@ -274,8 +321,8 @@ impl<'a> Teller<'a> {
     }
 
     fn finish(mut self) -> Replay {
+        self.steps.truncate(self.steps_of_subject);
         if let Some((way, index)) = &self.way {
-            self.steps.truncate(self.steps_of_way);
             // A later leader's append can include the entry, and then names its own term.
             let appends = way.iter().filter(|event| event.kind == EventKind::Append);
             let term = appends.map(|event| event.term).min();

@@ -44,6 +44,7 @@ mod rest;
 mod results;
 mod resuming;
 mod rooms;
+mod scenes;
 mod schedules;
 mod slow_readers;
 mod socket;

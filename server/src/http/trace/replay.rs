@@ -1,6 +1,6 @@
 //! `GET /api/trace/replay`: plays the way of a message, or a scene, one recorded event at a time.
 
-use std::ops::RangeInclusive;
+use std::{ops::RangeInclusive, time::Duration};
 
 use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
@@ -24,6 +24,8 @@ use crate::{
 const MARGIN_US: i64 = 1_200_000;
 /// A message is replayed for at most this long after its arrival.
 const MAX_MESSAGE_US: i64 = 30_000_000;
+/// The nodes' trace events normally reach the gateway within this time.
+const TRACE_LAG_US: i64 = 500_000;
 
 #[derive(JsonSchema)]
 pub(super) struct ReplayQuery {
@@ -72,29 +74,29 @@ async fn of_message(
     })
     .await?;
     let period = message.received_us..=message.received_us + took_us.min(MAX_MESSAGE_US);
-    play(gateway, period, Subject::Message(message)).await
+    let ahead_us = cluster_time_ahead_us(&gateway);
+    play(gateway, period, ahead_us, Subject::Message(message)).await
 }
 
 async fn of_scene(gateway: GatewayState, scene: Scene) -> Result<Option<Replay>, ApiError> {
-    let Some(run) = gateway
-        .goals
-        .runs()
-        .runs
-        .into_iter()
-        .find(|run| run.scene == scene)
-    else {
+    let Some(record) = gateway.goals.record_of(scene) else {
         return Ok(None);
     };
-    let began_us = run.began_ms * 1_000 + cluster_time_ahead_us(&gateway);
-    #[expect(clippy::cast_possible_truncation, reason = "a scene takes less than a minute")]
-    let took_us = run.steps.last().map_or(0, |step| (step.at_ms * 1e3) as i64);
-    let suspicions = run.findings.unwrap_or_default().suspicions;
-    play(
-        gateway,
-        began_us..=began_us + took_us,
-        Subject::Scene { began_us, suspicions },
-    )
-    .await
+    let (Some(first), Some(last)) = (record.acts.first(), record.acts.last()) else {
+        return Ok(None);
+    };
+    let period = first.at_us..=last.at_us;
+    let ahead_us = record.began_us - record.run.began_ms * 1_000;
+    // Without this wait, the last acts of a scene that has just ended would get outdated pictures.
+    let age_us = now_ms() * 1_000 + ahead_us - last.at_us;
+    let wait_us = (TRACE_LAG_US - age_us).clamp(0, TRACE_LAG_US);
+    tokio::time::sleep(Duration::from_micros(wait_us.unsigned_abs())).await;
+    let subject = Subject::Scene {
+        began_us: record.began_us,
+        suspicions: record.run.findings.unwrap_or_default().suspicions,
+        acts: record.acts,
+    };
+    play(gateway, period, ahead_us, subject).await
 }
 
 /// Returns how far cluster time is ahead of the gateway's clock, by the nodes' median.
@@ -109,10 +111,12 @@ fn cluster_time_ahead_us(gateway: &GatewayState) -> i64 {
     ahead.get(ahead.len() / 2).copied().unwrap_or(0)
 }
 
-/// Replays `period_us`, which is in cluster time. Returns `None` if the recorder no longer has its start.
+/// Replays `period_us`, which is in cluster time. That time is `ahead_us` ahead of the gateway's clock. Returns `None`
+/// if the recorder no longer has the period's start.
 async fn play(
     gateway: GatewayState,
     period_us: RangeInclusive<i64>,
+    ahead_us: i64,
     subject: Subject,
 ) -> Result<Option<Replay>, ApiError> {
     let failed = |error: String| {
@@ -121,7 +125,6 @@ async fn play(
             format!("The replay failed: {error}"),
         )
     };
-    let ahead_us = cluster_time_ahead_us(&gateway);
     let wide = period_us.start() - MARGIN_US..=period_us.end() + MARGIN_US;
     let [from_ms, to_ms] = [wide.start(), wide.end()].map(|us| ((us - ahead_us) / 1_000).min(now_ms()));
     // The first frame's reports are older than that frame, and the events since these reports are needed.

@@ -8,7 +8,7 @@ use wiber_protocol::{
 };
 
 /// Stands for the process id of a restarted node until that node reports.
-const UNREPORTED_PID: u32 = 0;
+pub(super) const UNREPORTED_PID: u32 = 0;
 
 /// Applies `event` to the node that has recorded it, and returns that node's role.
 pub(super) fn apply(nodes: &mut [NodeView], event: &TraceEvent) -> Option<Role> {

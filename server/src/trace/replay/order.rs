@@ -64,7 +64,12 @@ impl<'a> CausalOrder<'a> {
             .map(|event| event.corrected_us)
             .filter(|at_us| period_us.contains(at_us));
         let until_us = times.min().unwrap_or(period_us.end);
-        (self.take_while(&|event| event.corrected_us < until_us), until_us)
+        (self.take_before(until_us), until_us)
+    }
+
+    /// Takes the events before `until_us`, with their causes.
+    pub(super) fn take_before(&mut self, until_us: i64) -> Vec<&'a TraceEvent> {
+        self.take_while(&|event| event.corrected_us < until_us)
     }
 
     pub(super) fn take_rest(&mut self) -> Vec<&'a TraceEvent> {

@@ -160,12 +160,13 @@ pub(super) fn of_role(event: &TraceEvent) -> Option<Telling> {
     Some(Telling::of_node([detail; 2], "", explanation))
 }
 
-/// Describes the main events of a scene: elections, and the copying, committing and discarding of entries.
-pub(super) fn of_scene(event: &TraceEvent, role: Option<Role>, nodes: &[NodeView]) -> Option<Telling> {
+/// Describes an event of an election, or the discarding of entries that follows one.
+pub(super) fn of_election(event: &TraceEvent, nodes: &[NodeView]) -> Option<Telling> {
     let node = &event.node;
-    let has_entry = |id: &str, index: Option<u64>| {
-        let receiver = nodes.iter().find(|node| node.id == id);
-        index.is_some() && index <= receiver.and_then(|node| Some(node.status.as_ref()?.commit_index))
+    let has_won = |id: &str| {
+        nodes
+            .iter()
+            .any(|node| node.id == id && node.live_role() == Some(Role::Leader))
     };
     let ballot = |to: &str| {
         Some(Hop::new(
@@ -182,12 +183,33 @@ pub(super) fn of_scene(event: &TraceEvent, role: Option<Role>, nodes: &[NodeView
             " for a vote",
             "The request says where the candidate’s log ends.",
         ),
+        // A vote that arrives after the result, for example over a healed link, decides nothing.
+        (_, Some((RpcKind::Vote, Leg::Response, to))) if has_won(to) => return None,
         (_, Some((RpcKind::Vote, Leg::Response, to))) => {
             let hop = ballot(to).filter(|hop| hop.label == "yes")?;
             let why =
                 "Each node has one vote in a term, and gives it only to a log that is not behind its own.";
             Telling::of_node(["votes", "vote"], &format!(" for {to}"), why).with_hop(hop)
         }
+        (EventKind::Fault, _) => Telling::of_node(
+            ["discards", "discard"],
+            &format!(" {}", entries(event)?),
+            "The leader’s log has other entries there. No publisher got an OK for the discarded ones.",
+        ),
+        _ => return of_role(event),
+    })
+}
+
+/// Describes the copying or committing of entries. `role` is that of the event's node.
+pub(super) fn of_replication(event: &TraceEvent, role: Option<Role>, nodes: &[NodeView]) -> Option<Telling> {
+    let node = &event.node;
+    let has_entry = |id: &str, index: Option<u64>| {
+        let receiver = nodes.iter().find(|node| node.id == id);
+        index.is_some() && index <= receiver.and_then(|node| Some(node.status.as_ref()?.commit_index))
+    };
+    Some(match (event.kind, sent(event)) {
+        // The leader keeps retrying an unreachable follower, which changes nothing.
+        (_, Some((_, _, to))) if is_unreachable(nodes, node, to) => return None,
         (_, Some((RpcKind::Append, Leg::Request, to))) if has_entry(to, event.log_index) => {
             Telling::of_request(
                 Hop::of_entries(node, to, event.first_index?, event.log_index?),
@@ -214,21 +236,16 @@ pub(super) fn of_scene(event: &TraceEvent, role: Option<Role>, nodes: &[NodeView
         (EventKind::Commit, _) if role == Some(Role::Leader) => {
             Telling::of_node(["commits", "commit"], &format!(" {}", entries(event)?), COMMITS)
         }
-        (EventKind::Fault, _) => Telling::of_node(
-            ["discards", "discard"],
-            &format!(" {}", entries(event)?),
-            "The leader’s log has other entries there. No publisher got an OK for the discarded ones.",
-        ),
-        _ => return of_role(event),
+        _ => return None,
     })
 }
 
-pub(super) fn of_repeat() -> Telling {
-    Telling::of_node(
-        ["gets", "get"],
-        " a message again, with the same id",
-        "The repeat can become a further entry. If the id is stored already, applying that entry adds no message.",
-    )
+/// Returns whether the link from `from` to `to` is cut, or the process of `to` does not run.
+pub(super) fn is_unreachable(nodes: &[NodeView], from: &str, to: &str) -> bool {
+    let cut = Fault::new(FaultKind::Cut, from, Some(to), 1);
+    nodes.iter().any(|node| {
+        node.id == to && (node.frozen || !node.is_up()) || injected::faults_of(node).contains(&cut)
+    })
 }
 
 pub(super) fn of_suspicion(sample: &SuspicionSample) -> Telling {
