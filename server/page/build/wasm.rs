@@ -63,29 +63,20 @@ pub(crate) fn build(workspace: &Path, out_dir: &Path) -> anyhow::Result<Vec<(Str
     ];
     for part in split.split_modules {
         let name = part.strip_prefix(&folder)?.display().to_string();
-        files.push((name, without_custom_sections(&fs::read(part)?)?));
+        files.push((name, compacted(&fs::read(part)?)?));
     }
     Ok(files)
 }
 
-/// Removes the sections of a wasm module that only tools read, such as the function names.
-fn without_custom_sections(module: &[u8]) -> anyhow::Result<Vec<u8>> {
-    let (header, mut rest) = module.split_at_checked(8).context("a wasm file has no header")?;
-    let mut kept = header.to_vec();
-    // A section consists of its id, its size in LEB128, and its content. Custom sections have the id 0.
-    while let [id, size @ ..] = rest {
-        let digits = 1 + size.iter().take_while(|byte| **byte >= 0x80).count();
-        let size =
-            (size.iter().take(digits).rev()).fold(0, |size, byte| size << 7 | usize::from(byte & 0x7f));
-        let (section, after) = rest
-            .split_at_checked(1 + digits + size)
-            .context("a wasm file is truncated")?;
-        if *id != 0 {
-            kept.extend(section);
-        }
-        rest = after;
-    }
-    Ok(kept)
+/// Encodes a part again, without the sections that only tools read. The splitter leaves five bytes for each index and
+/// address that it relocates, and most need two or three.
+fn compacted(part: &[u8]) -> anyhow::Result<Vec<u8>> {
+    let mut module = walrus::ModuleConfig::new()
+        .generate_name_section(false)
+        .generate_producers_section(false)
+        .parse(part)?;
+    module.customs = walrus::ModuleCustomSections::default();
+    Ok(module.emit_wasm())
 }
 
 /// Removes indentation, blank lines and comment lines. This is safe, because the generated script has no multi-line
