@@ -13,6 +13,8 @@
 //! /queue-list  all queues, with their counts
 //! /progress how the 100 worst off or busiest groups get on
 //! /life     what the groups have done with one message
+//! /people   the people and rooms whose names contain ?find=
+//! /person   what the cluster keeps of ?name=
 //! /clients  who is connected
 //! /nats/tail, /nats/request  POST: subscribe and ask like a NATS client
 //! /members  the members of the cluster; POST: changes them
@@ -43,6 +45,7 @@ mod log;
 mod login;
 mod members;
 mod metrics;
+mod people;
 mod post;
 mod prometheus;
 mod restore;
@@ -155,6 +158,8 @@ fn router(admin: Admin, upkeep: Router, host_names: Vec<String>) -> Router {
         .route("/queue-list", get(topics::queue_list))
         .route("/progress", get(topics::progress))
         .route("/life", get(topics::life))
+        .route("/people", get(people::search))
+        .route("/person", get(people::facts))
         .route("/faults/allow", post(faults::allow))
         .route("/events", get(events::handle))
         .route("/metrics", get(prometheus::handle))

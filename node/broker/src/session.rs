@@ -37,7 +37,7 @@ use parking_lot::Mutex;
 use wiber_protocol::{job::WorkerInfo, revocation::Sender, upkeep::ClusterLimits};
 
 pub use self::{
-    chat::{CallError, Calls, ConversationWatch, NotStored},
+    chat::{CallError, Calls, ConversationWatch, NotStored, Titles},
     consumers::SubjectLimit,
     controls::{CleanError, Controls},
     following::AuthorizedSubscription,

@@ -4,6 +4,7 @@ pub mod call_lines;
 pub mod calls;
 pub mod conversation;
 pub mod data;
+pub mod directory;
 pub mod export;
 mod grant;
 pub mod import;

@@ -4,6 +4,7 @@ mod amending;
 mod announcing;
 mod compat;
 mod deleting;
+mod directory;
 mod erasing;
 mod error;
 mod exporting;
@@ -43,7 +44,7 @@ use wiber_protocol::{
 };
 
 use self::extent::Extent;
-pub use self::{error::CallError, hidden::NotStored, lists::ConversationWatch};
+pub use self::{directory::Titles, error::CallError, hidden::NotStored, lists::ConversationWatch};
 use super::{AccessError, Session, WriteError};
 use crate::{
     budget::output::{Account, PageReservation},

@@ -4,6 +4,7 @@
 //! list is put in order when somebody asks for it.
 
 mod closed;
+mod directory;
 mod erasures;
 mod imports;
 mod labels;

@@ -24,7 +24,7 @@ const REMOVALS: HiddenTopic = HiddenTopic {
     discard: Discard::New,
 };
 
-fn key_of(person: &str) -> String {
+pub(super) fn key_of(person: &str) -> String {
     blake3::hash(person.as_bytes()).to_hex()[..32].to_owned()
 }
 

@@ -84,6 +84,14 @@ impl<V: Clone + Default> Pairs<V> {
         later.map_while(move |(of, first)| (**of == *second).then_some(first))
     }
 
+    /// Returns each second name after the given one, sorted.
+    pub(super) fn second_names(&self, after: &str) -> impl Iterator<Item = &Arc<str>> {
+        let later = self
+            .counts
+            .range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
+        later.map(|(name, _)| name)
+    }
+
     pub(crate) fn count_with_second(&self, second: &str) -> u64 {
         self.counts.get(second).copied().unwrap_or(0)
     }
