@@ -10,7 +10,6 @@ use leptos_router::{
 
 use crate::{
     cluster_page::ClusterPage,
-    conversation::ConversationPage,
     foot::Foot,
     head::Head,
     keys::{KeyBoard, provide_keys},
@@ -108,7 +107,7 @@ pub fn player_document(files: &PageFiles) -> impl IntoView + use<> {
         <html lang="en" data-wasm="">
             <head>
                 {head_links(files, "play")}
-                <title>"Lessons and recordings · Wiber"</title>
+                <title>"Things to try · Wiber"</title>
             </head>
             <body>
                 <p class="player-needs">"Loading the player. It needs JavaScript and a web server, such as "<code>"python3 -m http.server"</code>"."</p>
@@ -133,6 +132,7 @@ pub fn App() -> impl IntoView {
         if let Some(root) = document().document_element() {
             let _ = root.set_attribute("data-wasm", "");
         }
+        crate::conversation::resume_outboxes();
     });
     view! {
         <Title text="Wiber" formatter=move |title| window_title(live, title) />
@@ -146,6 +146,9 @@ pub fn App() -> impl IntoView {
                     // page is readable without wasm.
                     <Route path=path!("/") view=ClusterPage ssr=SsrMode::Async />
                     <Route path=path!("/messages") view=page(lazy::Messages) ssr=SsrMode::Async />
+                    <Route path=path!("/people") view=page(lazy::People) />
+                    <Route path=path!("/people/person") view=page(lazy::Person) />
+                    <Route path=path!("/reports") view=page(lazy::Reports) />
                     <Route path=path!("/queues") view=page(lazy::Queues) />
                     <Route path=path!("/queues/:queue") view=page(lazy::Group) />
                     <Route path=path!("/queues/:queue/job") view=page(lazy::Job) />
@@ -166,7 +169,7 @@ pub fn App() -> impl IntoView {
                     <Route path=path!("/lessons") view=page(lazy::Lessons) />
                     <Route path=path!("/nodes/:id") view=page(lazy::Node) />
                     <Route path=path!("/terminals") view=page(lazy::Terminals) />
-                    <Route path=path!("/dm/:convo") view=ConversationPage ssr=SsrMode::Async />
+                    <Route path=path!("/dm/:convo") view=page(lazy::Chat) ssr=SsrMode::Async />
                 </Routes>
             </main>
             <Foot />

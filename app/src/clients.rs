@@ -11,19 +11,20 @@ use wiber_api::{
     bidi::isolate_bidi,
     console::ClusterClients,
     role::UserRole,
-    words::{as_float, bytes, count_with_noun, group_digits, join_with_and, per_second},
+    words::{as_float, bytes, count_with_noun, group_digits, join_with_and, per_second, percent_encode},
 };
 use wiber_protocol::clients::{ConnectedClient, NodeClients};
 
 use crate::{
     live::{Live, use_live},
     markup::{Markup, markup},
+    prefix::prefixed,
     reactive::memo,
     rest::{self, Refresh},
     role::has_role,
     ui::{
         controls::field,
-        parts::{NONE, paragraph, section, span, stale_note, text_if, time_or_age_text},
+        parts::{NONE, link, paragraph, section, span, stale_note, text_if, time_or_age_text},
         sheet::{Columns, Row, sheet},
     },
 };
@@ -165,10 +166,22 @@ pub fn ClientsPage() -> impl IntoView {
         sheet(
             COLUMNS,
             rows,
-            memo(|| "No such client is connected.".to_owned()),
+            memo(|| {
+                "No connection to a node matches. An application’s users connect to a gateway.".to_owned()
+            }),
             None,
         ),
         paragraph("small q", extent),
+        link(
+            "word",
+            memo(move || prefixed(&format!("/people?find={}", percent_encode(wanted.read().trim())))),
+            memo(move || {
+                text_if(
+                    !wanted.read().trim().is_empty(),
+                    "Look for this name under People",
+                )
+            }),
+        ),
     ];
     let tools = has_role(UserRole::Publish).then(|| {
         view! { <div class="two needs-wasm">{vec![tail::tail_section(), request::request_form()]}</div> }
@@ -178,7 +191,7 @@ pub fn ClientsPage() -> impl IntoView {
         <Title text="Clients · Wiber" />
         <div class="lede">
             <h1>{span("", memo(move || count_with_noun(count(), "connection", "connections")))}{span("alarm", unknown)}</h1>
-            {crate::ui::addresses::addresses()}
+            {crate::ui::addresses::addresses(memo(|| crate::conversation::DEFAULT_CONVO))}
         </div>
         {stale_note(loaded.error, memo(move || loaded.value.read().is_some()))}
         {users::users_section(memo(move || reports.read()[1].app_users.clone()))}

@@ -10,42 +10,45 @@ mod forms;
 pub mod line;
 mod links;
 mod list;
-mod marks;
 mod open;
 pub mod state;
 
 #[cfg(feature = "hydrate")]
 mod deletions;
 #[cfg(feature = "hydrate")]
-mod keep;
+pub(crate) mod keep;
 #[cfg(feature = "hydrate")]
 mod link;
 
 use leptos::{prelude::*, server_fn::ServerFn};
-use leptos_meta::Title;
-use leptos_router::hooks::{use_params_map, use_query_map};
+use leptos_router::hooks::use_query_map;
 use state::Transcript;
 use wiber_api::{
+    attention::SAMPLE_CHAT,
     role::UserRole,
-    service::{Consistency, HistoryPage},
+    service::{Consistency, HistoryPage, MessageView},
     view::NodeView,
     words::percent_encode,
 };
-use wiber_protocol::chat::conversation::{side_of, sorted_topic};
+use wiber_protocol::chat::conversation::sorted_topic;
 
+use self::delivery::OWN_ID_PREFIX;
 use crate::{
     api::{self, ApiError, Publish},
     live::{Live, use_live},
-    prefix::prefixed,
+    markup::Markup,
+    pages,
     reactive::memo,
     reconnect::Link,
     rest,
+    role::ServesUsers,
     ui::{
         early_input::typed_early,
         parts::{link as anchor, link_rel},
-        title_text,
     },
 };
+#[cfg(feature = "hydrate")]
+pub use link::resume_outboxes;
 pub use open::OpenConversation;
 
 /// The topic that is shown if the URL does not select one.
@@ -53,45 +56,19 @@ pub const DEFAULT_CONVO: &str = "lobby";
 /// The number of messages that are read from the history when a conversation is opened.
 pub const HISTORY_COUNT: usize = 50;
 
-/// The page `/dm/:convo`, which shows one conversation.
-#[component]
-pub fn ConversationPage() -> impl IntoView {
-    let (params, query) = (use_params_map(), use_query_map());
-    let convo = Memo::new(move |_| {
-        let asked = query
-            .with(|query| query.get("convo"))
-            .filter(|convo| !convo.trim().is_empty());
-        asked
-            .or_else(|| params.with(|params| params.get("convo")))
-            .unwrap_or_else(|| DEFAULT_CONVO.to_owned())
-    });
-    view! {
-        <Title text=title_text(move || format!("{} · Wiber", convo.get())) />
-        <div class="lede">
-            <h1>{move || convo.get()}</h1>
-            <p class="gloss">
-                "A topic, shown as a conversation. “Stored” means: on the disks of a majority."
-            </p>
-        </div>
-        <div class="conversation-page">
-            <OneConversation convo by_itself=true />
-        </div>
-    }
-}
-
-/// The conversation panel of the Cluster page. The query parameter `?convo=` selects the topic.
-#[component]
-pub fn Conversation() -> impl IntoView {
-    let query = use_query_map();
-    let convo = Memo::new(move |_| {
-        let named = query
-            .with(|query| query.get("convo"))
-            .map(|convo| convo.trim().to_owned());
-        named
-            .filter(|convo| !convo.is_empty())
-            .unwrap_or_else(|| DEFAULT_CONVO.to_owned())
-    });
-    view! { <OneConversation convo /> }
+/// What the page around a chat adds to it.
+#[derive(Clone, Copy, Default)]
+pub struct ChatOptions {
+    /// The person whose messenger shows the chat. Without one, the chat has a field for the sender.
+    pub seat: Option<MessengerContext>,
+    /// Whether the person of `seat` writes as a participant of a room.
+    pub is_room: bool,
+    /// For a chat without a seat: whether it is a room, or that is not known yet.
+    pub may_be_room: Option<Memo<bool>>,
+    /// Whether each line has its time, and links to its sender and its replay.
+    pub has_links: bool,
+    /// Returns an operator's buttons for a message.
+    pub tools: Option<fn(&MessageView) -> Markup>,
 }
 
 /// Returns an explanation if no node can answer a history request, and `None` otherwise. The page checks this before
@@ -123,17 +100,14 @@ pub struct MessengerContext {
     pub person: StoredValue<String>,
     /// The other person, or the name of the room.
     pub other: StoredValue<String>,
-    pub is_room: bool,
     /// Whether the person looks into a room without being a participant.
     pub is_outsider: Memo<bool>,
-    /// Renders the button for the message at a topic and an offset. `None` if the user's role may not delete.
-    pub delete_button: Option<fn(&str, u64) -> AnyView>,
     pub read_by_other: Memo<u64>,
     /// The offset of the newest message that was on the screen.
     pub seen: RwSignal<u64>,
     /// The person's read marker when the conversation was opened, if later messages were unread.
     pub unread_after: RwSignal<Option<u64>>,
-    /// Whether real users may take part: the gateway serves users, or a message was written outside a dashboard.
+    /// Whether real users may take part. The chat sets this.
     pub has_users: RwSignal<bool>,
     /// The link to the topic that the two people normally share, if a different topic is open.
     pub sorted_href: Memo<String>,
@@ -164,11 +138,8 @@ pub async fn mark_read(topic: &str, person: &str, offset: u64) -> Result<(), Api
 
 /// Shows the conversation `convo`. When `convo` changes, loads the new conversation and shows it instead.
 #[component]
-pub fn OneConversation(
-    convo: Memo<String>,
-    #[prop(optional)] seat: Option<MessengerContext>,
-    #[prop(optional)] by_itself: bool,
-) -> impl IntoView {
+pub fn OneConversation(convo: Memo<String>, options: ChatOptions) -> impl IntoView {
+    let seat = options.seat;
     if use_context() == Some(UserRole::Look) {
         return view! {
             <section class="conversation">
@@ -196,7 +167,7 @@ pub fn OneConversation(
                 {move || Suspend::new(async move {
                     let history = history.await;
                     let convo = convo.get_untracked();
-                    view! { <Loaded convo history by_itself seat /> }
+                    view! { <Loaded convo history options /> }
                 })}
             </Suspense>
         </section>
@@ -208,7 +179,7 @@ pub fn OneConversation(
 #[derive(Clone, Copy)]
 struct Context {
     live: Live,
-    seat: Option<MessengerContext>,
+    options: ChatOptions,
     convo: StoredValue<String>,
     transcript: RwSignal<Transcript>,
     link: RwSignal<Link>,
@@ -217,6 +188,11 @@ struct Context {
     /// Whether the history comes from a strong or a local read. A local read may miss the newest messages. `None` if
     /// the read failed.
     consistency: RwSignal<Option<Consistency>>,
+    /// Whether real users may take part: the gateway serves users, the chat is a room, or one of its messages was written
+    /// outside a dashboard.
+    has_users: Memo<bool>,
+    /// Whether the viewer has chosen to write here.
+    is_writing: RwSignal<bool>,
     sender: RwSignal<String>,
     draft: RwSignal<String>,
     /// Why the user's last message was not added to the outbox; `None` if it was added. Without wasm there is no
@@ -227,18 +203,34 @@ struct Context {
 }
 
 impl Context {
-    fn is_room(self) -> bool {
-        self.seat.is_some_and(|seat| seat.is_room)
+    /// Returns whether the viewer only looks. The message field is then locked.
+    fn is_guarded(self) -> bool {
+        self.has_users.get() && !self.is_writing.get()
     }
 }
 
+/// Returns the memo for [`Context::has_users`].
+fn watch_for_users(convo: &str, transcript: RwSignal<Transcript>, options: ChatOptions) -> Memo<bool> {
+    let serves_users = use_context().is_some_and(|ServesUsers(serves)| serves);
+    let is_certain = options.is_room || serves_users && convo != SAMPLE_CHAT;
+    // The manual's commands and the sample write into these two.
+    let is_for_trying = [DEFAULT_CONVO, SAMPLE_CHAT].contains(&convo);
+    let is_from_outside =
+        |view: &MessageView| !view.is_event() && !view.message_id.starts_with(OWN_ID_PREFIX);
+    let has_users = memo(move || {
+        is_certain
+            || options.may_be_room.is_some_and(|may| may.get())
+            || !is_for_trying && transcript.read().stored().any(is_from_outside)
+    });
+    if let Some(seat) = options.seat {
+        Effect::new(move |_| has_users.get().then(|| seat.has_users.set(true)));
+    }
+    has_users
+}
+
 #[component]
-fn Loaded(
-    convo: String,
-    history: Result<HistoryPage, ApiError>,
-    by_itself: bool,
-    seat: Option<MessengerContext>,
-) -> impl IntoView {
+fn Loaded(convo: String, history: Result<HistoryPage, ApiError>, options: ChatOptions) -> impl IntoView {
+    let seat = options.seat;
     let query = use_query_map();
     let named = query.with_untracked(|query| query.get("as"));
     let sender = seat
@@ -254,11 +246,14 @@ fn Loaded(
         Err(error) => (Transcript::default(), None, Some(error.detail)),
     };
     let is_valid = wiber_protocol::line::check_topic(&convo).is_ok();
+    let transcript = RwSignal::new(transcript);
     let context = Context {
         live: use_live(),
-        seat,
+        options,
         convo: StoredValue::new(convo.clone()),
-        transcript: RwSignal::new(transcript),
+        transcript,
+        has_users: watch_for_users(&convo, transcript, options),
+        is_writing: RwSignal::new(false),
         link: RwSignal::new(Link::default()),
         stalled: RwSignal::new(None),
         consistency: RwSignal::new(consistency),
@@ -274,56 +269,37 @@ fn Loaded(
         deletions::watch_for_deletions(context);
     }
     OpenConversation::register(context);
-    let title = if let Some(seat) = seat {
-        let href = crate::pages::topic(&convo);
+    let title = if options.has_links {
+        let name = seat.map_or_else(|| "Messages".to_owned(), |seat| seat.other.get_value());
+        let href = pages::topic(&convo) + "#find";
         let rel = link_rel(&href);
-        let label = if seat.is_room {
-            "the room’s topic".to_owned()
-        } else {
-            convo.clone()
-        };
-        view! { <h2>{seat.other.get_value()}</h2><p><a href=href rel=rel>{label}</a></p> }.into_any()
+        view! { <h2>{name}</h2><p><a href=href rel=rel>"search them"</a></p> }.into_any()
     } else {
         let name = memo(move || context.convo.get_value());
-        view! {
-            <h2 id="conversation" class:vh=by_itself>{anchor("", memo(move || conversation_href(&name.read(), context)), name)}</h2>
-            <p>{anchor("", memo(move || messenger_href(context)), memo(|| "Direct messages".to_owned()))}</p>
-        }
-        .into_any()
+        view! { <h2>{anchor("", memo(move || conversation_href(&name.read(), context)), name)}</h2> }
+            .into_any()
     };
     view! {
         <div class="title">{title}{is_valid.then(|| view! { <ConnectionState context /> })}</div>
         <div class="set">
             {list::messages(context, read_error)}
-            {sorted_topic(&convo).map_or_else(|| forms::message_form(context), |sorted| shared_topic_notice(sorted, context))}
+            {sorted_topic(&convo).map_or_else(|| forms::composer(context), |sorted| shared_topic_notice(sorted, context))}
         </div>
-        {seat.is_none().then(|| forms::open_conversation_form(context))}
     }
 }
 
 /// Returns the link to the page of `convo`. The link passes the current sender in `?as=`.
 fn conversation_href(convo: &str, context: Context) -> String {
-    prefixed(&format!(
-        "/dm/{}?as={}",
-        percent_encode(convo),
-        percent_encode(&context.sender.read())
-    ))
-}
-
-/// Returns the link to the Messages page. If the sender is a participant of the open conversation, the link opens that
-/// conversation there.
-fn messenger_href(context: Context) -> String {
-    let (convo, sender) = (context.convo.get_value(), context.sender.get());
-    let query = side_of(&convo, &sender)
-        .map(|_| format!("?as={}&topic={}", percent_encode(&sender), percent_encode(&convo)));
-    prefixed(&format!("/messages{}", query.unwrap_or_default()))
+    let page = pages::chat(convo);
+    let separator = if page.contains('?') { '&' } else { '?' };
+    format!("{page}{separator}as={}", percent_encode(&context.sender.read()))
 }
 
 /// Renders a link to `sorted`, the usual topic for these two people. If they have another topic open, the link replaces
 /// the message form, so that their history stays in one topic.
 fn shared_topic_notice(sorted: String, context: Context) -> AnyView {
     let sorted = memo(move || sorted.clone());
-    let href = context.seat.map_or_else(
+    let href = context.options.seat.map_or_else(
         || memo(move || conversation_href(&sorted.read(), context)),
         |seat| seat.sorted_href,
     );

@@ -1,8 +1,6 @@
-//! The Goals page: the list of things to try, and with `?scene=<name>` a scene that the gateway plays on the real cluster.
+//! The page `/goals`: the list of things to try, and with `?scene=<name>` a scene that the gateway plays on the real cluster.
 
-mod catalog;
 mod figures;
-pub(crate) mod list;
 mod offer;
 mod scene;
 mod texts;
@@ -11,7 +9,7 @@ use leptos::prelude::*;
 use leptos_router::hooks::use_query_map;
 use wiber_api::goals::Scene;
 
-use crate::{player::LessonsPage, reactive::memo};
+use crate::{reactive::memo, recordings::LessonsPage};
 
 #[component]
 pub fn GoalsPage() -> impl IntoView {

@@ -1,6 +1,4 @@
-//! The header of every page: the navigation, the state of the connection, the theme switch and the keyboard shortcuts.
-
-pub(crate) mod zone;
+//! The header of every page: the navigation, the state of the connection, and the button for the settings.
 
 use leptos::prelude::*;
 use leptos_router::hooks::use_location;
@@ -12,7 +10,6 @@ use crate::{
     pages::PAGES,
     prefix::prefixed,
     reactive::derived,
-    theme::ThemeSwitch,
     ui::stale::{Cause, StaleBand, to_the_second},
 };
 
@@ -20,10 +17,10 @@ use crate::{
 fn nav_item_of(path: &str) -> &str {
     let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
     match parts[..] {
-        [] | ["nodes", _] => "/",
+        [] | ["nodes", _] | ["rewind"] => "/",
         ["jobs"] | ["topics", _, "groups", QUEUE_GROUP] => "/queues",
         ["topics", _, "groups", _] => "/groups",
-        ["rewind"] => "/rewind",
+        ["lessons"] => "/goals",
         ["dm", _] => "/messages",
         [first, ..] => PAGES
             .iter()
@@ -37,7 +34,8 @@ fn nav_item_of(path: &str) -> &str {
 fn tab_of(place: &str) -> &str {
     match place {
         "/groups" | "/clients" => "/topics",
-        "/timeline" | "/time" | "/faults" | "/terminals" | "/goals" | "/lessons" | "/rewind" => "/",
+        "/timeline" | "/time" | "/faults" | "/terminals" => "/goals",
+        "/reports" => "/people",
         "/workers" => "/queues",
         own => own,
     }
@@ -55,11 +53,16 @@ fn nav_items(place: Signal<String>) -> Vec<AnyView> {
     let (mut tabs, mut rows) = (Vec::new(), Vec::new());
     for pages in PAGES.chunk_by(|one, next| tab_of(one.1) == tab_of(next.1)) {
         let (_, tab, title) = pages[0];
+        let (title, first) = match tab {
+            "/goals" => ("Explore", title),
+            "/people" => (title, "Search"),
+            _ => (title, "Overview"),
+        };
         tabs.push(link(tab, title, true));
         if pages.len() > 1 {
             let links = pages
                 .iter()
-                .map(|&(_, path, name)| link(path, if path == tab { "Overview" } else { name }, false));
+                .map(|&(_, path, name)| link(path, if path == tab { first } else { name }, false));
             let links: Vec<_> = links.collect();
             let is_elsewhere = derived(move || tab_of(&place.read()) != tab);
             rows.push(
@@ -79,14 +82,12 @@ pub fn Head() -> impl IntoView {
     view! {
         <div class="head-wrap">
             <header class="head">
-                {brand(prefixed("/"), "Wiber, the cluster")}
+                <p class="brand">{logo()}</p>
                 <nav class="places" aria-label="Pages">
                     {nav_items(place)}
                 </nav>
                 <div class="head-end">
                     <Freshness />
-                    {zone::switch()}
-                    <ThemeSwitch />
                     <KeysButton />
                 </div>
                 <StaleBand />
@@ -98,15 +99,18 @@ pub fn Head() -> impl IntoView {
 
 /// The logo and the name, as a link to `home`.
 pub fn brand(home: String, label: &'static str) -> impl IntoView {
+    view! { <a class="brand" href=home aria-label=label>{logo()}</a> }
+}
+
+fn logo() -> AnyView {
     view! {
-        <a class="brand" href=home aria-label=label>
-            <svg viewBox="0 0 24 18" aria-hidden="true" focusable="false">
-                <path class="lanes" d="M0 2.5H24M0 9H24M0 15.5H24" />
-                <path class="arrows" d="M4 2.5 10 15.5M12 15.5 18 2.5" />
-            </svg>
-            "Wiber"
-        </a>
+        <svg viewBox="0 0 24 18" aria-hidden="true" focusable="false">
+            <path class="lanes" d="M0 2.5H24M0 9H24M0 15.5H24" />
+            <path class="arrows" d="M4 2.5 10 15.5M12 15.5 18 2.5" />
+        </svg>
+        "Wiber"
     }
+    .into_any()
 }
 
 /// The state of the connection, and the button that pauses the page.

@@ -1,4 +1,4 @@
-//! The keyboard shortcuts, and the dialog that lists them and switches them off (WCAG 2.1.4).
+//! The keyboard shortcuts, and the dialog of the settings, which lists them and switches them off (WCAG 2.1.4).
 //!
 //! [`Keys`] finds the action of a key press, and the module `listener` performs it.
 
@@ -7,7 +7,7 @@ mod listener;
 
 use leptos::{html::Dialog, prelude::*};
 
-use crate::pages::PAGES;
+use crate::{pages::PAGES, theme::ThemeSwitch, zone};
 
 /// After `g`, the next letter opens a page only if it is pressed within this time, in milliseconds.
 pub const KEY_SEQUENCE_TIMEOUT_MS: f64 = 1_200.0;
@@ -38,12 +38,12 @@ const LISTED_SHORTCUTS: [(&str, &str); 11] = [
     ("j k", "earlier and later event in “What happened”"),
     ("← →", "previous and next event in the focused timeline"),
     ("↑ ↓", "lane above and below in the focused timeline"),
-    ("← →", "previous and next frame of a recording; with Shift, event"),
-    ("Space", "play and pause a recording"),
+    ("← →", "previous and next step in the player; with Shift, event"),
+    ("Space", "play and pause in the player"),
     ("1–9", "select a node on the Cluster page"),
     ("Shift+X", "kill the selected node"),
     ("Shift+R", "restart the selected node"),
-    ("?", "show this list"),
+    ("?", "open the settings"),
 ];
 
 /// Maps key presses to actions.
@@ -111,7 +111,8 @@ pub fn KeyBoard() -> impl IntoView {
     rows.extend(LISTED_SHORTCUTS.map(|(keys, meaning)| shortcut_row(keys, meaning)));
     view! {
         <dialog class="keys" node_ref=dialog aria-labelledby="keys">
-            <h2 id="keys">"Keyboard shortcuts"</h2>
+            <h2 id="keys">"Settings and keyboard shortcuts"</h2>
+            <p class="preferences"><i>"Theme"</i><ThemeSwitch /><i>"Times in"</i>{zone::switch()}</p>
             <dl>{rows}</dl>
             <form method="dialog">
                 <label>
@@ -145,7 +146,7 @@ pub fn KeysButton() -> impl IntoView {
     view! {
         <button type="button" class="word keys-button needs-wasm" on:click=open>
             <kbd>"?"</kbd>
-            <span>"keys"</span>
+            <span>"settings"</span>
         </button>
     }
 }
@@ -177,7 +178,7 @@ mod tests {
         keys.press("g", 0.0);
         assert_eq!(keys.press("c", KEY_SEQUENCE_TIMEOUT_MS + 1.0), None);
         keys.press("g", 5_000.0);
-        assert_eq!(keys.press("p", 5_100.0), Some(KeyAction::Pause));
+        assert_eq!(keys.press("j", 5_100.0), Some(KeyAction::MoveInEvents(1)));
     }
 
     #[test]

@@ -56,6 +56,10 @@ macro_rules! parts {
 
 parts! {
     Messages in messages = crate::messages::MessagesPage;
+    Chat in messages = crate::messages::chat_page::ChatPage;
+    People in messages = crate::people::search::PeoplePage;
+    Person in messages = crate::people::person::PersonPage;
+    Reports in messages = crate::people::reports::ReportsPage;
     Topics in topics = crate::topics::TopicsPage;
     Topic in topics = crate::topic::TopicPage;
     Group in queues = crate::group::GroupPage;
@@ -66,7 +70,6 @@ parts! {
     GroupList in topics = crate::group::list::GroupListPage;
     Clients in topics = crate::clients::ClientsPage;
     Timeline in timeline = crate::timeline::TimelinePage;
-    DockedTimeline in timeline = crate::timeline::DockedTimeline;
     Message in player = crate::message::MessagePage;
     Election in player = crate::election::ElectionPage;
     Time in time = crate::time::TimePage;
@@ -74,11 +77,10 @@ parts! {
     Goals in player = crate::goals::GoalsPage;
     Node in nodes = crate::node::NodePage;
     Terminals in nodes = crate::terminal::TerminalsPage;
-    DockedTerminals in nodes = crate::terminal::DockedTerminals;
-    Rewind in player = crate::player::RewindPage;
-    Lessons in player = crate::player::LessonsPage;
-    StaticPlayer in player = crate::player::StaticPlayer;
-    Tour in replay = crate::tour::Tour;
+    BareTerminals in nodes = crate::terminal::BareTerminals;
+    Rewind in player = crate::recordings::RewindPage;
+    Lessons in player = crate::recordings::LessonsPage;
+    StaticPlayer in player = crate::recordings::StaticPlayer;
 }
 
 /// A route that shows the part `P`.

@@ -15,6 +15,7 @@
 
 pub mod api;
 pub mod app;
+mod catalog;
 pub mod clients;
 pub mod cluster;
 pub mod cluster_page;
@@ -34,17 +35,21 @@ pub mod live;
 pub mod markup;
 pub mod message;
 pub mod messages;
+mod moderation;
 pub mod names;
 pub mod node;
 pub mod pages;
 pub mod past;
+pub mod people;
 pub mod player;
 pub mod prefix;
 pub mod queues;
 pub mod reactive;
 pub mod reconnect;
+pub mod recordings;
 pub mod rest;
 pub mod role;
+mod sample;
 mod schedules;
 pub mod search;
 pub mod terminal;
@@ -53,9 +58,9 @@ pub mod time;
 pub mod timeline;
 pub mod topic;
 pub mod topics;
-pub mod tour;
 pub mod ui;
 pub mod workers;
+mod zone;
 
 #[cfg(all(test, feature = "ssr"))]
 mod page_tests;

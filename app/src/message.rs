@@ -14,11 +14,12 @@ use wiber_api::{
     words::{as_float, error_bound, group_digits, percent_encode},
 };
 
-use self::links::{link, use_replace_query};
+use self::links::link;
 use crate::{
     live::use_live,
     markup::markup_signal,
     pages,
+    pages::use_replace_query,
     player::{deck::Deck, replay::slow_replay},
     prefix::prefixed,
     reactive::{derived, memo},

@@ -2,12 +2,13 @@
 //! buttons to kill them.
 
 mod address;
-mod delete_button;
+pub mod chat_page;
 mod feed;
 mod inbox;
 mod name_form;
 mod rooms;
 mod thread;
+mod unsent;
 
 use leptos::prelude::*;
 use leptos_meta::Title;
@@ -20,6 +21,7 @@ use self::{
 use crate::{
     cluster::{badge::node_badge, controls::ClusterControls, facts::ClusterSignals},
     live::use_live,
+    moderation::moderated,
     reactive::{each_name, memo},
     ui::{controls::text, parts::link},
 };
@@ -41,6 +43,7 @@ pub fn MessagesPage() -> impl IntoView {
         }
         .to_owned()
     });
+    let second_seat = move || is_pair.get().then(|| untrack(|| seat(second)));
     let state = text(move || facts.headline.read().plain_text());
     view! {
         <Title text="Messages · Wiber" />
@@ -56,7 +59,7 @@ pub fn MessagesPage() -> impl IntoView {
             <section class="messages-nodes" aria-label="Nodes">
                 {each_name(memo(move || live.node_ids()), move |id| node_badge(id, facts))}
             </section>
-            <div class="seats">{seat(first)}{move || is_pair.get().then(|| untrack(|| seat(second)))}</div>
+            {moderated("seats", vec![seat(first), second_seat.into_any()], || ())}
         </div>
     }
     .into_any()
@@ -71,7 +74,7 @@ fn seat(side: PersonParams) -> AnyView {
         view! {
             <div class="who-are-you">
                 {name_form(side, "as", "Your name", "Continue")}
-                <p class="small">"Any name will do, and capitals count. The dashboard does not check who you are."</p>
+                <p class="small">"Any name will do, and capitals count. To look somebody up, go to "<a href=crate::prefix::prefixed("/people")>"People"</a>"."</p>
             </div>
         }
         .into_any()

@@ -1,6 +1,10 @@
 //! The pages of the dashboard, and the links to them. Each link includes the gateway's prefix.
 
-use leptos_router::NavigateOptions;
+use leptos::prelude::*;
+use leptos_router::{
+    NavigateOptions,
+    hooks::{use_location, use_navigate},
+};
 use wiber_api::words::percent_encode;
 use wiber_protocol::{job_op::serial_at, jobs::QUEUE_GROUP};
 
@@ -8,21 +12,35 @@ use crate::prefix::prefixed;
 
 /// The keyboard letter, the path and the title of each page in the navigation. Pressing `g` and then the letter opens
 /// the page.
-pub const PAGES: [(&str, &str, &str); 13] = [
+pub const PAGES: [(&str, &str, &str); 14] = [
     ("c", "/", "Cluster"),
-    ("t", "/timeline", "Timeline"),
-    ("i", "/time", "Time"),
-    ("f", "/faults", "Faults"),
-    ("l", "/terminals", "Terminals"),
-    ("a", "/goals", "Goals"),
-    ("s", "/lessons", "Lessons"),
     ("m", "/messages", "Messages"),
+    ("p", "/people", "People"),
+    ("n", "/reports", "Reports"),
     ("q", "/queues", "Queues"),
     ("w", "/workers", "Workers"),
     ("o", "/topics", "Topics"),
     ("r", "/groups", "Groups"),
     ("e", "/clients", "Clients"),
+    ("a", "/goals", "Things to try"),
+    ("t", "/timeline", "Timeline"),
+    ("i", "/time", "Time"),
+    ("f", "/faults", "Faults"),
+    ("l", "/terminals", "Terminals"),
 ];
+
+pub fn person(name: &str) -> String {
+    prefixed(&format!("/people/person?name={}", percent_encode(name)))
+}
+
+/// The page that shows a conversation, a room or a plain topic as a chat, in nobody's name.
+pub fn chat(topic: &str) -> String {
+    // A browser would drop these two names from a path.
+    if matches!(topic, "." | "..") {
+        return prefixed(&format!("/dm/-?convo={topic}"));
+    }
+    prefixed(&format!("/dm/{}", percent_encode(topic)))
+}
 
 pub fn node(id: &str) -> String {
     prefixed(&format!("/nodes/{}", percent_encode(id)))
@@ -111,4 +129,19 @@ pub fn no_scroll_options() -> NavigateOptions {
         scroll: false,
         ..NavigateOptions::default()
     }
+}
+
+/// Returns a function that replaces the query of the page's address. It does nothing once the user has left the page.
+pub(crate) fn use_replace_query() -> Callback<String> {
+    let (navigate, path) = (use_navigate(), use_location().pathname);
+    let own = path.get_untracked();
+    Callback::new(move |query: String| {
+        if path.get_untracked() == own {
+            let options = NavigateOptions {
+                replace: true,
+                ..no_scroll_options()
+            };
+            untrack(|| navigate(&format!("{own}?{query}"), options));
+        }
+    })
 }

@@ -162,7 +162,6 @@ fn first_steps() -> AnyView {
                 <dt>"Enqueue a job"</dt><dd><code>"wiber jobs add mails hello"</code></dd>
                 <dt>"Start a worker"</dt><dd><code>"wiber work mails -- cat"</code></dd>
             </dl>
-            <p>"A new cluster also offers "<a href=prefixed("/")>"sample traffic"</a>"."</p>
         </section>
     }
     .into_any()
@@ -276,6 +275,7 @@ pub fn QueuesPage() -> impl IntoView {
         <Title text="Queues · Wiber" />
         <div class="queues-page">
             {lede(list)}
+            {crate::sample::shop()}
             {stale_note(list.error, memo(move || list.value.read().is_some()))}
             {content}
             {schedules(String::new(), names)}

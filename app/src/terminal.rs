@@ -23,23 +23,28 @@ use crate::{
     reactive::{each_name, memo},
 };
 
-/// The terminals on the Cluster page.
+/// The terminals on the Cluster page, one below the other and without controls.
 #[component]
-pub fn DockedTerminals() -> impl IntoView {
+pub fn BareTerminals() -> impl IntoView {
     let live = use_live();
-    terminals("Terminals", memo(move || live.node_ids()))
+    let settings = Settings::from_url();
+    let screens = each_name(memo(move || live.node_ids()), move |id| {
+        screen::terminal(&id, settings, None)
+    });
+    view! { <div class="terms bare">{screens}</div> }.into_any()
 }
 
 /// The page `/terminals`.
 #[component]
 pub fn TerminalsPage() -> impl IntoView {
+    let live = use_live();
     view! {
         <Title text="Terminals · Wiber" />
         <div class="lede">
             <h1>"Console output of the nodes"</h1>
             <p class="gloss">"Scroll up to pause a terminal, and to its end to follow it again."</p>
         </div>
-        <div class="terminals-page"><DockedTerminals /></div>
+        <div class="terminals-page">{terminals("Terminals", memo(move || live.node_ids()))}</div>
     }
 }
 
@@ -69,7 +74,7 @@ fn terminals(title: &'static str, ids: Memo<Vec<String>>) -> AnyView {
                 <p>"A search shows only the matching lines."</p>
                 {settings.controls()}
             </div>
-            <div class="terms" class:wraps=settings.wraps>{each_name(ids, move |id| screen::terminal(&id, settings, facts))}</div>
+            <div class="terms" class:wraps=settings.wraps>{each_name(ids, move |id| screen::terminal(&id, settings, Some(facts)))}</div>
             <noscript>
                 <p class="nothing">
                     "The live console needs WebAssembly. Each node also writes its output to "

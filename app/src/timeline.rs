@@ -54,22 +54,6 @@ use crate::{
     reactive::{derived, memo},
 };
 
-/// The timeline on the Cluster page. It is smaller than the page `/timeline`, and does not change the URL.
-#[component]
-pub fn DockedTimeline() -> impl IntoView {
-    let state = State::new(true, Address::default());
-    let title = view! {
-        <div class="title">
-            <h2 id="timeline">"Timeline"</h2>
-            <p>{derived(move || notes::headline(state))}". One lane for each node; time runs to the right."</p>
-            <div class="end">
-                <a href=derived(move || prefixed(&state.settled.read().path()))>"full page"</a>
-            </div>
-        </div>
-    };
-    timeline(state, title.into_any())
-}
-
 /// The timeline of a recording, which ends at the shown frame.
 pub fn recorded_timeline(is_small: bool) -> AnyView {
     let title = view! {

@@ -21,6 +21,7 @@ mod tabs;
 use leptos::prelude::*;
 use leptos_router::hooks::use_location;
 use wiber_api::role::UserRole;
+use wiber_protocol::chat::conversation::people_of;
 
 use self::{
     list::Feed,
@@ -29,9 +30,14 @@ use self::{
 };
 use crate::{
     group,
+    moderation::chat_kind,
+    pages,
     reactive::{derived, memo},
     role::has_role,
-    ui::{body, calendar, controls},
+    ui::{
+        body, calendar, controls,
+        parts::{link, text_if},
+    },
 };
 
 #[component]
@@ -51,6 +57,14 @@ pub fn TopicPage() -> impl IntoView {
     }
 }
 
+/// A chat gets a link instead of the box, because what is written there reaches people, and may bear a person's name.
+fn publish_box(topic: Topic, composer: Composer, is_chat: Memo<Option<bool>>) -> AnyView {
+    let href = memo(move || pages::chat(&topic.name.read_value()));
+    let label = memo(move || text_if(is_chat.get() == Some(true), "Open it as a chat"));
+    let form = move || (is_chat.get() == Some(false)).then(|| untrack(|| publish::form(composer)));
+    vec![form.into_any(), link("word as-chat", href, label)].into_any()
+}
+
 fn page(topic: Topic) -> AnyView {
     let feed = has_role(UserRole::Publish).then(|| Feed::new(topic));
     let shown = memo(move || feed?.shown_offsets());
@@ -58,13 +72,20 @@ fn page(topic: Topic) -> AnyView {
     let (messages, detail) = match feed {
         Some(feed) => {
             let composer = Composer::new(topic);
+            let kind = chat_kind(memo(move || topic.name.get_value()));
+            let is_chat = memo(move || {
+                let is_conversation = people_of(&topic.name.read_value()).is_some();
+                kind.get().map(|kind| kind.is_room || is_conversation)
+            });
             let detail = move || {
                 is_selected
                     .get()
-                    .then(|| untrack(|| detail::detail(feed, composer)))
+                    .then(|| untrack(|| detail::detail(feed, composer, is_chat)))
             };
             (
-                tabs::tabs(topic, move || list::messages(feed, publish::form(composer))),
+                tabs::tabs(topic, move || {
+                    list::messages(feed, publish_box(topic, composer, is_chat))
+                }),
                 Some(detail.into_any()),
             )
         }

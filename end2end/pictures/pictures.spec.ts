@@ -44,10 +44,26 @@ test('screenshots of the Cluster and Timeline pages', async ({ cluster, dashboar
   await picture('messages', 'light');
 });
 
+test('screenshot of a person with a report', async ({ cluster, dashboard, page, request }) => {
+  await cluster.startNodes();
+  const post = async (path: string, data: object) => expect(await request.post(path, { data })).toBeOK();
+  for (const user of ['ada', 'bob', 'cleo', 'max']) await request.put(`/api/rooms/square/participants/${user}`);
+  await post('/api/conversations/messages', { from: 'max', to: 'bob', text: 'Did you see my offer?' });
+  const talk = [['ada', 'Who comes to the market?'], ['bob', 'I do, at ten.'], ['max', 'Cheap pills, only today!'], ['cleo', 'Not again.']];
+  for (const [from, text] of talk) await post('/api/conversations/messages', { from, room: 'square', text });
+  await request.put('/api/rooms/square', { data: { data: { title: 'Town Square' } } });
+  await post('/api/chat/report', { user: 'cleo', channel: 'square', offset: 3, reason: 'He posts this every day.', queue: 'reports' });
+  await request.put('/api/users/bob/blocks/max');
+  await page.setViewportSize({ width: 1280, height: 680 });
+  await dashboard.open('/people/person?name=max');
+  await expect(page.locator('.reported')).toContainText('pills');
+  await page.screenshot({ path: `${FOLDER}/person-light.png` });
+});
+
 test('screenshots of the sample traffic', async ({ cluster, dashboard, page }) => {
   test.setTimeout(300_000);
   await cluster.startNodes();
-  await dashboard.open();
+  await dashboard.open('/queues');
   await dashboard.press('Start sample traffic');
   await dashboard.attention.getByRole('link', { name: 'parked key' }).click();
   await expect(page.getByRole('region', { name: 'Parked keys' })).toContainText(/1[4-9]\sjobs/, { timeout: 55_000 });

@@ -5,7 +5,7 @@ import { appendFileSync, readdirSync, readFileSync, statfsSync, writeFileSync } 
 import { join } from 'node:path';
 import { leaderOf } from '../fixtures/admin.ts';
 import { BINARIES } from '../fixtures/cluster.ts';
-import { expectGoodLooks } from '../fixtures/looks.ts';
+import { expectGoodLooks, SMALL_LAPTOP } from '../fixtures/looks.ts';
 import { startWithNats } from '../fixtures/nats.ts';
 import { expect, test } from '../fixtures/test.ts';
 
@@ -97,10 +97,13 @@ test('order 4711 is found, explained and shipped', async ({ cluster, dashboard, 
   await cluster.startGateway();
   const leader = await cluster.startNodes();
   const follow = (name: string | RegExp) => page.getByRole('link', { name, exact: true }).first().click();
-  await dashboard.open();
+  await dashboard.open('/queues');
   await dashboard.press('Start sample traffic');
-  await expect(dashboard.attention).toContainText(/2\squeues.*why is order 4711 not shipped.*shipping on sample.orders: 1\sparked key/, { timeout: 45_000 });
+  await expect(dashboard.attention).toContainText(/why is order 4711 not shipped.*shipping on sample.orders: 1\sparked key/, { timeout: 45_000 });
+  await follow('Cluster');
+  await expect(dashboard.attention).toContainText(/2\squeues.*shipping on sample.orders: 1\sparked key/);
   await expectGoodLooks(page, 'five-nodes');
+  await page.setViewportSize(SMALL_LAPTOP);
   for (const part of [dashboard.row('n5'), page.getByRole('button', { name: 'Publish' })]) await expect.soft(part).toBeInViewport({ ratio: 1 });
 
   await follow('Topics');
@@ -135,10 +138,10 @@ test('order 4711 is found, explained and shipped', async ({ cluster, dashboard, 
   await follow(/of sample.shipments/);
   await expect(detail).toContainText(/4711.*shipping produced it from offset 12 of sample.orders/s);
 
-  await follow('Cluster');
+  await follow('Queues');
   await expect(dashboard.attention).toContainText('Solved: order 4711 is shipped');
   await expect(dashboard.attention).not.toContainText(/shipping|not known/);
-  await dashboard.press('remove the sample traffic');
+  await dashboard.press('Remove the sample traffic');
   await expect(page.getByRole('button', { name: 'Start sample traffic', exact: true })).toBeVisible();
 });
 
@@ -249,10 +252,11 @@ test('one switch sets the zone of events and terminals, and replaced messages le
     const minutes = [began, Date.now()].map((ms) => new Date(ms).toLocaleTimeString('en-GB', { timeZone }).slice(0, 6));
     const [time, zone] = [new RegExp(minutes.join('|')), page.getByRole('button', { name: 'Times are in' })];
     await dashboard.open();
-    await expect(zone).toHaveText(name);
     await expect(page.getByRole('region', { name: 'What happened' })).toContainText(time);
     await dashboard.open('/terminals');
     await expect(dashboard.terminal('n1')).toContainText(time);
+    await dashboard.openSettings();
+    await expect(zone).toHaveText(name);
     await zone.click();
   }
 });

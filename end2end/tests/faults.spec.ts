@@ -202,7 +202,7 @@ test('without --allow-faults the page says how to allow them, and a node can onl
   await dashboard.expectStanding('n1', 'frozen');
   await dashboard.act('n1', 'resume');
   await expect(dashboard.standing('follower')).toHaveCount(2);
-  await page.getByRole('link', { name: 'Faults', exact: true }).click();
+  await dashboard.go('Explore', 'Faults');
   await expect(page.getByText('wiber up --allow-faults')).toBeVisible();
   await expect(button(page, 'Switch faults on')).toBeHidden();
   expect((await post(`${cluster.url}/api/faults/allow`)).status).toBe(400);

@@ -1,8 +1,8 @@
-// The Cluster page and what all pages share: the first screen, keys, glossary, old data, conversations and the tour.
+// The Cluster page and what all pages share: the first screen, keys, glossary, old data, conversations and the sample.
 import type { Page } from '@playwright/test';
 import { newestElection } from '../fixtures/election.ts';
 import { ask } from '../fixtures/line.ts';
-import { expectGoodLooks } from '../fixtures/looks.ts';
+import { expectGoodLooks, SMALL_LAPTOP } from '../fixtures/looks.ts';
 import { expect, test } from '../fixtures/test.ts';
 
 const CONVO = 'lobby';
@@ -14,8 +14,19 @@ async function setHidden(page: Page, hidden: boolean): Promise<void> {
   }, hidden);
 }
 
+/** Returns the names of the links, buttons and fields in the window. */
+function controlsInSight(page: Page): Promise<string[]> {
+  return page.locator('a[href], button, input, textarea, select, summary').evaluateAll((controls) =>
+    controls
+      .filter((control) => control.checkVisibility({ visibilityProperty: true }) && !control.matches('.skip'))
+      .filter((control) => control.getBoundingClientRect().top < innerHeight)
+      .map((control) => control.ariaLabel ?? control.textContent),
+  );
+}
+
 test('one screen shows cause and effect, and neither layout nor focus moves', { tag: '@more' }, async ({ cluster, dashboard, page }) => {
   const leader = await cluster.startNodes();
+  await page.setViewportSize(SMALL_LAPTOP);
   await dashboard.open();
   const publish = page.getByRole('button', { name: 'Publish' });
   const place = await publish.boundingBox();
@@ -25,13 +36,12 @@ test('one screen shows cause and effect, and neither layout nor focus moves', { 
   await expect(dashboard.control(leader, 'kill')).toBeFocused();
   const message = await dashboard.send('Still there?');
   await expect(publish).toBeFocused();
-  const events = page.locator('.happened a.when');
+  const events = page.locator('.happened .when');
   for (const part of [dashboard.headline, dashboard.row('n3'), publish, message, events.first()]) {
     await expect.soft(part).toBeInViewport({ ratio: 1 });
   }
   expect.soft(await publish.boundingBox()).toEqual(place);
-  await expect(page.locator('.dock section')).toHaveCount(0);
-  await expect(message.getByRole('link')).toHaveAttribute('href', `/timeline/message?topic=${CONVO}&offset=1`);
+  await expect(page.getByRole('link', { name: 'my message' })).toHaveAttribute('href', `/timeline/message?topic=${CONVO}&offset=1&play=1`);
   await expectGoodLooks(page, 'cluster-node-gone');
 
   await page.keyboard.type('jjjk');
@@ -42,8 +52,9 @@ test('one screen shows cause and effect, and neither layout nor focus moves', { 
   await expect(dashboard.control(leader, 'kill')).toBeEnabled();
   await page.keyboard.press('Shift+X');
   await dashboard.expectStanding(leader, 'stopped');
-  await expect(dashboard.row(leader).locator(`a[href="/nodes/${leader}"]`)).toBeFocused();
+  await expect(dashboard.row(leader).locator('.name')).toBeFocused();
 
+  await dashboard.open();
   for (const open of ['hover', 'focus', 'click'] as const) {
     await page.getByRole('button', { name: 'committed', exact: true })[open]();
     await expect(page.getByRole('tooltip')).toContainText('on the disks of a majority');
@@ -51,16 +62,11 @@ test('one screen shows cause and effect, and neither layout nor focus moves', { 
     await expect(page.getByRole('tooltip')).toHaveCount(0);
   }
 
-  await page.locator('[data-dock="terminals"]').scrollIntoViewIfNeeded();
-  await expect(dashboard.terminal('n1')).toContainText('INFO');
-  await page.evaluate(() => scrollTo(0, 0));
-  await expect(page.locator('.dock section')).toHaveCount(0);
-
   await page.keyboard.press('?');
   await page.getByLabel('Use single-key shortcuts').uncheck();
   await dashboard.open();
   await page.keyboard.press('p');
-  await page.getByRole('button', { name: 'keys' }).click();
+  await dashboard.openSettings();
   await expect(page.getByLabel('Use single-key shortcuts')).not.toBeChecked();
   await dashboard.expectLive();
   await page.setViewportSize({ width: 360, height: 740 });
@@ -119,28 +125,57 @@ test('what is pasted is published, and old data is marked', async ({ cluster, da
   await expectGoodLooks(page, 'cluster-gateway-lost');
 });
 
-test('the tour leads from a stopped cluster through six scenes', async ({ dashboard, page, expectedConsole }) => {
-  expectedConsole.push(/status of 503/);
+test('the sample is people talking, and a small laptop shows it with few controls', { tag: '@main' }, async ({ cluster, dashboard, page, expectedConsole }) => {
+  expectedConsole.push(/status of 404/);
+  await cluster.startNodes();
+  await page.setViewportSize(SMALL_LAPTOP);
   await dashboard.open();
-  await page.getByRole('link', { name: 'Take the tour' }).click();
-  const tour = page.getByRole('region', { name: 'The tour' });
-  const results = [/became the leader/, /at offset 1/, /became the leader/, /1 of 3/, /No acknowledgement/, /once, at offset 2/];
-  for (const [place, result] of results.entries()) {
-    await expect(page).toHaveURL(`/?tour=${place + 1}`);
-    if (place === 2) {
-      await expectGoodLooks(page, 'cluster-tour');
-      // Continue the tour at a phone's width. In this scene, click the target instead of "Do it for me".
-      await page.setViewportSize({ width: 360, height: 740 });
-      await page.locator('[data-tour-target]').click();
-    } else {
-      await tour.getByRole('button', { name: 'Do it for me' }).click();
-    }
-    await expect(tour.getByRole('status')).toHaveText(result);
-    if (place < 5) await tour.getByRole('button', { name: 'Next' }).click();
+  await dashboard.press('Start sample traffic');
+  await expect(dashboard.message('Lunch today?').locator('.from')).toHaveText('ada');
+  await expect(page.locator('.cells li').filter({ hasText: 'Yes, at noon' })).toHaveCount(3);
+  await expect(page.locator('.cells').first()).not.toContainText('housekeeping');
+  const line = await dashboard.send('May I come?');
+  const lamport = Number(await line.getAttribute('data-lamport')).toLocaleString('en');
+  await expect(line).toContainText(`Lamport\u00a0${lamport}`);
+  await expect(page.getByRole('link', { name: 'my message' })).toBeVisible();
+  const controls = await controlsInSight(page);
+  expect(controls.length, controls.join(', ')).toBeLessThanOrEqual(30);
+
+  await page.getByRole('region', { name: 'What happened' }).getByRole('link', { name: 'Terminals' }).press('Enter');
+  await expect(dashboard.terminal('n1')).toContainText('INFO');
+  const field = page.getByLabel('Message', { exact: true });
+  for (const part of [field, ...cluster.ids.flatMap((id) => [dashboard.row(id), dashboard.terminal(id)])]) {
+    await expect.soft(part).toBeInViewport({ ratio: 1 });
   }
-  await expect(tour.getByRole('list').getByRole('link')).toHaveText(['Your message', 'The election', 'Faults', 'Topics', 'Time']);
-  await tour.getByRole('button', { name: 'Finish' }).click();
-  await expect(tour).toHaveCount(0);
+  await expectGoodLooks(page, 'cluster-sample');
+
+  await dashboard.press('Remove the sample traffic');
+  await expect(page.getByRole('region', { name: 'lobby' })).toBeVisible();
+  expect((await page.request.get('/api/topics/sample.chat')).status()).toBe(404);
+
+  await test.step('deleting its topic ends the talk', async () => {
+    await dashboard.press('Start sample traffic');
+    await expect(dashboard.message('Lunch today?')).toBeVisible();
+    await page.request.delete('/api/topics/sample.chat');
+    await expect(page.getByRole('button', { name: 'Start sample traffic' })).toBeVisible();
+  });
+});
+
+test('without a majority a message stays pending through a reload, and is stored once', async ({ cluster, dashboard, page, expectedConsole }) => {
+  expectedConsole.push(/status of 503/);
+  page.on('dialog', (dialog) => dialog.accept());
+  const leader = await cluster.startNodes();
+  await dashboard.open('/?tour=4');
+  await expect(page.locator('.hint')).toContainText('Kill nodes until fewer than half run');
+  await expectGoodLooks(page, 'cluster-hint');
+  for (const id of [leader, cluster.ids.find((other) => other !== leader)!]) await dashboard.act(id, 'kill');
+  await expect(dashboard.headline).toContainText('1 of 3');
+  await dashboard.write('Anybody?');
+  await expect(dashboard.message('Anybody?')).toContainText('not confirmed yet');
+  await page.reload();
+  await expect(dashboard.message('Anybody?')).toContainText('pending');
+  await page.getByRole('button', { name: /^Start (?!sample)/ }).click();
+  await expect(dashboard.messages).toHaveAttribute('data-offset', '1');
 
   // The election's replay must have no "silence" step, because a restarted node was the first to ask for votes. Retry
   // the check until the events of the restarted nodes have arrived.
@@ -155,6 +190,21 @@ test('the tour leads from a stopped cluster through six scenes', async ({ dashbo
 
 test.describe('with faults', () => {
   test.use({ gatewayOptions: ['--allow-faults'] });
+
+  test('the headline names the node that is cut off, and no advice points to it', { tag: '@more' }, async ({ cluster, dashboard, page }) => {
+    const leader = await cluster.startNodes();
+    for (const id of [leader, cluster.ids.find((other) => other !== leader)!]) {
+      await dashboard.open('/faults');
+      await dashboard.press(`cut off ${id}`);
+      await dashboard.go('Cluster');
+      await expect(dashboard.headline).toHaveText(new RegExp(`leads term \\d+\\s·\\s${id} is cut off`));
+      await expect(page.locator('.addresses code')).toContainText('127.0.0.1');
+      await expect(page.locator('.addresses code')).not.toContainText(`:${cluster.port(id)}`);
+      await expectGoodLooks(page, `cluster-cut-off-${id === leader ? 'leader' : 'other'}`);
+      await page.request.post('/api/faults/heal');
+      await expect(dashboard.headline).toContainText('3 of 3 alive');
+    }
+  });
 
   test('a slow disk and a wrong clock are named at a glance', async ({ cluster, dashboard, page }) => {
     const leader = await cluster.startNodes();

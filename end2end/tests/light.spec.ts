@@ -15,14 +15,13 @@ test('the first page has at most 450 KB of code, compressed and immutable', { ta
 });
 
 test('another page is downloaded when it is opened, also after a failure', { tag: '@more' }, async ({ dashboard, page, expectedConsole }) => {
-  expectedConsole.push(/Failed to fetch|ERR_FAILED/);
-  const go = (name: string) => page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name, exact: true }).click();
+  expectedConsole.push(/Failed to fetch|ERR_FAILED|status of 503/);
   await dashboard.open();
   await page.route('**/*.wasm', (route) => route.abort());
-  await go('Time');
+  await dashboard.go('People');
   await expect(page.getByRole('alert').filter({ hasText: 'could not be downloaded' })).toBeVisible();
   await page.unrouteAll();
-  await expect(dashboard.headline).toContainText(/clock/i);
+  await expect(dashboard.headline).toContainText('People and rooms');
 });
 
 test('an idle cluster sends little, and a hidden tab gets nothing until it returns', async ({ cluster, dashboard, page }) => {

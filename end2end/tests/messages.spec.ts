@@ -1,4 +1,5 @@
 // The Messages page: two people talk through a failover, with unread counts and read receipts.
+import { randomUUID } from 'node:crypto';
 import type { Page } from '@playwright/test';
 import { ask } from '../fixtures/line.ts';
 import { expectGoodLooks } from '../fixtures/looks.ts';
@@ -12,6 +13,8 @@ function seat(page: Page, name = 'First person') {
     box,
     rows: root.getByRole('list', { name: 'Conversations' }).getByRole('link'),
     messages: root.getByRole('log').getByRole('listitem'),
+    /** The step that a conversation of real people asks for before it has a message field. */
+    agree: root.getByRole('button', { name: /^Write in .*’s name/ }),
     async say(text: string) {
       await box.fill(text);
       await box.press('Enter');
@@ -38,7 +41,7 @@ test('two people talk side by side on five nodes, through a failover and an outa
     await page.keyboard.type('ada\n');
     await expect(bob.box).toBeFocused();
     await page.keyboard.type('ada: is that you?\n');
-    await expect(bob.messages).toHaveText([/^bobada: is that you\?Lamport.*stored$/]);
+    await expect(bob.messages).toHaveText([/^bobada: is that you\?offset.*Lamport.*stored( after .*)?$/]);
     await expect(bob.rows.first()).toHaveText(/you: ada: is that you\?\s*$/);
     await page.getByRole('link', { name: 'two people side by side' }).press('Enter');
     await expect(ada.rows).toHaveText([/bob .* 1 unread/]);
@@ -77,7 +80,7 @@ test('two people talk side by side on five nodes, through a failover and an outa
   await bob.messages.last().getByRole('link', { name: /Lamport/ }).click();
   await expect(page).toHaveURL(/timeline\/message.*offset=3/);
   await page.keyboard.type('gm');
-  await expect(bob.root).toContainText('You are bob');
+  await expect(bob.root).toContainText('bob’s conversations');
   await expect(page).toHaveURL(/messages$/);
   await page.goBack();
   await expect(page).toHaveURL(/timeline/);
@@ -100,7 +103,7 @@ test('on a phone, a draft stays, only what is in sight is read, and leaving a pe
   await bob.box.press('Enter');
   await expect(other.messages).toHaveCount(1);
   await expect.poll(async () => (await page.request.get('/api/conversations?person=bob')).text()).toContain('"read":1,"read_by_other":0');
-  await expect(bob.messages).toHaveText([/stored$/]);
+  await expect(bob.messages).toHaveText([/stored( after .*)?$/]);
   await other.messages.scrollIntoViewIfNeeded();
   await expect(bob.messages).toHaveText([/read$/]);
 
@@ -115,7 +118,11 @@ test('on a phone, a draft stays, only what is in sight is read, and leaving a pe
 test('nothing typed is cut, and a message has its direction, its links and the unread line', { tag: '@more' }, async ({ cluster, dashboard, page, expectedConsole }) => {
   expectedConsole.push(/status of 403/);
   await cluster.startNodes();
-  const write = (from: string, to: string, text: string) => page.request.post('/api/conversations/messages', { data: { from, to, text } });
+  const write = (from: string, to: string, text: string) => {
+    // Only eve is an application's user.
+    const id = `${from === 'eve' ? 'app' : 'dashboard'}-${randomUUID()}`;
+    return page.request.post('/api/conversations/messages', { data: { from, to, text, id } });
+  };
   await write('ada', 'bob', 'Well?');
   for (const text of ['שלחתי PDF אתמול', 'See https://example.org/a?b=1, or <b>not</b>']) await write('bob', 'ada', text);
   const [ada, sentence] = [seat(page), 'do not let them sell it'];
@@ -218,12 +225,13 @@ test('a room shows its senders and participants, and a deleted message leaves ev
   await dashboard.open('/messages?as=bob&as2=ada&room2=order.42');
   await expect(bob.rows).toHaveText([/^order\.42 .*Mary Ann: Is it shipped\? 1 unread room, 3\sparticipants/]);
   await bob.rows.click();
-  await expect(bob.rows).not.toContainText('unread');
+  await expect(bob.box).toHaveCount(0);
+  for (const { agree } of [bob, ada]) await agree.click();
   await bob.say('The card number is 4242.');
   await expect(ada.messages).toHaveCount(2);
   await ada.say('It left today.');
   await expect(ada.messages).toHaveCount(3);
-  await expect(ada.root.locator('.from:not(.vh)')).toHaveText(['Mary Ann', 'bob']);
+  await expect(ada.root.locator('.from')).toHaveText(['Mary Ann', 'bob', 'ada']);
   await bob.root.locator('summary').click();
   await expect(bob.root.getByRole('list', { name: 'Participants' })).toContainText('ada read up to offset 3');
 
@@ -233,7 +241,7 @@ test('a room shows its senders and participants, and a deleted message leaves ev
   const secret = bob.messages.filter({ hasText: '4242' });
   await secret.getByRole('button', { name: 'delete', exact: true }).click();
   await expectGoodLooks(page, 'messages-room');
-  await secret.getByRole('button', { name: 'delete for everybody' }).click();
+  await dashboard.press('Delete for everybody');
   for (const { messages } of [bob, ada]) await expect(messages).toHaveText([/shipped/, 'Offset 2: deleted.', /today/]);
   await expect(topic.getByText('notice of a deletion')).toBeVisible();
   await expect(topic.getByText('The card number')).toHaveCount(0);
@@ -269,12 +277,30 @@ test('the role look sees who has unread messages, and no text', { tag: '@more' }
   await expectGoodLooks(page, 'messages-look');
 });
 
-test('opening another conversation on the first page keeps the sender', async ({ cluster, dashboard, page }) => {
+test('a conversation under its other name links to the right one, and keeps the sender', async ({ cluster, dashboard, page }) => {
   await cluster.startNodes();
-  await dashboard.open();
-  await page.getByLabel('Sender').fill('bob');
-  await page.getByLabel('other conversation').fill('dm:bob:alice');
-  await page.keyboard.press('Enter');
+  await dashboard.open('/?convo=dm:bob:alice&as=bob');
   await page.getByRole('link', { name: 'dm:alice:bob' }).click();
-  await expect((await dashboard.send('hello')).locator('.from')).toHaveText('bob');
+  await expect(dashboard.headline).toHaveText('alice and bob');
+  await page.getByLabel('Message', { exact: true }).fill('hello');
+  await dashboard.press('Publish');
+  await expect(dashboard.message('hello').locator('.from')).toHaveText('bob');
+});
+
+test('a pending message is shown and sent after a reload on another page', { tag: '@more' }, async ({ cluster, dashboard, page, expectedConsole }) => {
+  expectedConsole.push(/ERR_FAILED/);
+  page.on('dialog', (dialog) => dialog.accept());
+  await cluster.startNodes();
+  const ada = seat(page);
+  await page.route('**/api/fn/publish', (route) => route.abort());
+  await dashboard.open('/messages?as=ada&with=dora');
+  await ada.say('Call me');
+  await expect(ada.messages).toContainText('pending');
+  await dashboard.open('/messages?as=ada');
+  await expect(ada.root).toContainText('A message to dora is pending.');
+  await page.unrouteAll();
+  await expect(ada.rows).toHaveText([/dora .*Call me/]);
+  await expect(ada.root).not.toContainText('pending');
+  await ada.rows.click();
+  await expect(ada.messages).toHaveCount(1);
 });

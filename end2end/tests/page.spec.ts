@@ -10,6 +10,9 @@ import { expect, test } from '../fixtures/test.ts';
 const PLACES = [
   '/',
   '/dm/dm:ada:bob',
+  '/people',
+  '/people/person?name=ada',
+  '/reports',
   '/groups',
   '/clients',
   '/topics',
@@ -45,18 +48,18 @@ test.describe('without JavaScript', () => {
     await expect(dashboard.headline).toHaveText(/^Three nodes, none of them running/);
     await dashboard.startCluster();
     await cluster.startNodes();
-    await cluster.publish('dm:ada:bob', 'ada: hello without scripts');
-    await dashboard.reloadUntil('/?convo=dm:ada:bob', async (expect) => {
+    await cluster.publish('lobby', 'ada: hello without scripts');
+    await dashboard.reloadUntil('/', async (expect) => {
       await expect(dashboard.headline).toHaveText(/^n\d leads term \d+\s·\s3 of 3 alive/);
       await expect(dashboard.standing('leader')).toHaveCount(1);
       await expect(dashboard.standing('follower')).toHaveCount(2);
-      await expect(dashboard.message('hello without scripts')).toHaveAttribute('data-offset', '1');
+      await expect(dashboard.message('ada: hello without scripts')).toHaveAttribute('data-offset', '1');
     });
 
     // The browser submits the forms itself.
     await page.getByLabel('Message', { exact: true }).fill('sent by a form');
     await page.getByRole('button', { name: 'Publish' }).click();
-    await dashboard.reloadUntil('/?convo=dm:ada:bob', (expect) => expect(dashboard.messages).toHaveCount(2));
+    await dashboard.reloadUntil('/', (expect) => expect(dashboard.messages).toHaveCount(2));
     const id = (await dashboard.standing('follower').first().getAttribute('data-node'))!;
     await dashboard.act(id, 'stop');
     await dashboard.reloadUntil('/', (expect) => expect(dashboard.standing('stopped')).toHaveAttribute('data-node', id));
@@ -68,7 +71,7 @@ test('help, navigation, writing and pausing work with the keyboard alone', async
   const { page } = dashboard;
   await dashboard.open();
   await page.keyboard.press('?');
-  await expect(page.getByRole('dialog', { name: 'Keyboard shortcuts' })).toBeVisible();
+  await expect(page.getByRole('dialog', { name: 'Settings and keyboard shortcuts' })).toBeVisible();
   await page.keyboard.press('Escape');
   await expect(page.getByRole('dialog')).toHaveCount(0);
 
@@ -78,6 +81,7 @@ test('help, navigation, writing and pausing work with the keyboard alone', async
   await page.goBack();
   await expect(page).toHaveURL(/\/$/);
 
+  await expect(page.getByLabel('Message', { exact: true })).toBeVisible();
   await page.keyboard.press('m');
   await expect(page.getByLabel('Message', { exact: true })).toBeFocused();
   await page.keyboard.type('by keyboard? yes');
@@ -101,6 +105,7 @@ test('the theme follows the system until the user selects one', async ({ cluster
   await page.emulateMedia({ colorScheme: 'dark' });
   const dark = await paper();
   expect(dark).not.toBe(light);
+  await dashboard.openSettings();
   await page.getByRole('button', { name: /^Theme: system/ }).click();
   await expect(page.getByRole('button', { name: /^Theme: light/ })).toBeVisible();
   expect(await paper()).toBe(light);

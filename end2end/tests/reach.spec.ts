@@ -13,14 +13,12 @@ async function useEverything(dashboard: Dashboard, url: string): Promise<void> {
   await expect(page).toHaveURL(url);
   await dashboard.startCluster();
   await expect(dashboard.standing('leader')).toHaveCount(1);
-  await page.getByLabel('other conversation').fill('dm:ada:bob');
-  await page.keyboard.press('Enter');
-  await page.getByRole('link', { name: 'dm:ada:bob' }).click();
-  await expect(dashboard.headline).toHaveText('dm:ada:bob');
+  await page.getByRole('link', { name: 'lobby' }).click();
+  await expect(page.getByText('A plain topic')).toBeVisible();
   await dashboard.send('<b>not markup</b>');
 
   const pages = page.getByRole('navigation', { name: 'Pages' });
-  for (const name of ['Cluster', 'Terminals']) await pages.getByRole('link', { name }).click();
+  await dashboard.go('Explore', 'Terminals');
   await expect(page).toHaveURL(`${url}terminals`);
   await page.reload();
   await expect(dashboard.terminal('n1')).toContainText('INFO');

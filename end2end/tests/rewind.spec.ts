@@ -18,7 +18,7 @@ function watchViews(page: Page) {
     const look = () => {
       const view = [
         // Leave out what the cells hold: a recording has no texts.
-        ...all('.cluster-page :is(h1, .gloss, .who > :is(h3, p), .measures, .cells :is(code, li > span), .happened li)').map((part) => part.textContent.trim()),
+        ...all('.cluster-page :is(h1, .gloss, .who > :is(h3, p), .measures, .cells :is(code, li > span), .happened li:not(.era), .era b)').map((part) => part.textContent.trim()),
         ...all('.node .log').map((log) => log.ariaLabel),
       ];
       views.push(view.join('\n').replace(/ /g, ''));

@@ -1,16 +1,17 @@
-// The figure of the cluster: a message on its way to safety, its slow replay, the bars under load, and who sees what.
+// The figure of the cluster: a message on its way to safety, its slow replay, the cells under load, and who sees what.
 import type { Locator, Page } from '@playwright/test';
 import { expectGoodLooks } from '../fixtures/looks.ts';
 import { expect, test } from '../fixtures/test.ts';
 
 const cells = (within: Page | Locator, text: string) => within.locator('.cells li').filter({ hasText: text });
 const replay = (page: Page) => page.getByRole('region', { name: 'Again, slowly' });
+const player = (page: Page) => page.getByRole('region', { name: 'Player' });
 
 /** Steps through the open replay by keyboard. Returns each step's sentence, with the states of the marked cells. */
 async function stepsOf(page: Page): Promise<string[]> {
   const [steps, next] = [[] as string[], page.getByRole('link', { name: 'Next step' })];
   for (let step = 1; ; step++) {
-    await expect(replay(page)).toContainText(`step ${step} of`);
+    await expect(player(page)).toContainText(`step ${step} of`);
     const states = await replay(page).locator('.marked > span').allTextContents();
     steps.push(`${await replay(page).getByRole('heading', { level: 2 }).textContent()} [${states}]`);
     if ((await next.getAttribute('aria-disabled')) === 'true') return steps;
@@ -25,12 +26,12 @@ test('my message is seen in every log, and again slowly', { tag: '@main' }, asyn
   await expect(cells(page, '<b>on my way</b>')).toHaveText(Array(3).fill(/^ada.*committed$/));
   await expect(page.locator('.own-message')).toContainText('is safe: it is committed, and on the disks of n1, n2 and n3');
   await expectGoodLooks(page, 'stage-safe');
-  await page.setViewportSize({ width: 1280, height: 800 });
+  await page.setViewportSize({ width: 1280, height: 720 });
   await page.evaluate(() => scrollTo(0, 0));
   await expect(page.getByRole('button', { name: 'Publish' })).toBeInViewport({ ratio: 1 });
 
   await page.getByRole('link', { name: 'my message' }).press('Enter');
-  await expect(replay(page)).toContainText(/step [2-9] of/);
+  await expect(player(page)).toContainText(/step [2-9] of/);
   await expect(page.getByRole('button', { name: 'Pause', exact: true })).toBeFocused();
   await page.keyboard.press('ArrowLeft');
   await expect(page.getByRole('button', { name: 'Play', exact: true })).toBeFocused();
@@ -43,7 +44,7 @@ test('my message is seen in every log, and again slowly', { tag: '@main' }, asyn
   await expectGoodLooks(page, 'stage-message-replay');
 
   await expect(dashboard.connection.getByText('live')).toBeHidden();
-  await replay(page).getByRole('link', { name: 'Back to now' }).press('Enter');
+  await player(page).getByRole('link', { name: 'Back to now' }).press('Enter');
   await expect(page.getByRole('link', { name: 'my message' })).toBeVisible();
   await expect(page.getByRole('main')).toBeFocused();
   await expect(dashboard.connection.getByText('live')).toBeVisible();
@@ -102,20 +103,21 @@ test('look sees topics but no texts, and measurements on request', { tag: '@more
   await expectGoodLooks(page, 'stage-look');
 });
 
-test('under load the cells give way to bars, and no row moves', { tag: '@more' }, async ({ cluster, dashboard, page }) => {
+test('under load the cells stay, and no row moves', { tag: '@more' }, async ({ cluster, dashboard, page }) => {
   await cluster.startNodes();
   await dashboard.open();
   await expect(page.locator('.cells')).toHaveCount(3);
   const place = await dashboard.row('n3').boundingBox();
   const load = cluster.startLoad(1);
   try {
-    await expect(page.locator('.bars')).toHaveCount(3);
+    await expect(page.locator('.reading-help')).toContainText('once a second');
+    await expect(page.locator('.cells')).toHaveCount(3);
     expect(await dashboard.row('n3').boundingBox()).toEqual(place);
     await expectGoodLooks(page, 'stage-busy');
   } finally {
     load.kill();
   }
-  await expect(page.locator('.cells')).toHaveCount(3);
+  await expect(page.locator('.reading-help')).toContainText('Each cell is an entry');
 });
 
 test('a single node is its own majority', { tag: '@more' }, async ({ cluster, dashboard, page }) => {
@@ -128,7 +130,7 @@ test('a single node is its own majority', { tag: '@more' }, async ({ cluster, da
   await expect(page.locator('.own-message')).toContainText('is safe: it is committed, and on n1’s disk');
   await expectGoodLooks(page, 'stage-one-node');
   await page.getByRole('link', { name: 'this election' }).click();
-  await expect(replay(page)).toContainText(/step \d of/);
+  await expect(player(page)).toContainText(/step \d of/);
 });
 
 test('the scene of detection is seen again, with φ rising to its threshold', { tag: '@more' }, async ({ cluster, dashboard, page, request }) => {

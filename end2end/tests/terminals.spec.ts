@@ -29,7 +29,7 @@ test('each terminal shows the old and the new output of its own node', { tag: '@
   await dashboard.act(leader, 'kill');
   await dashboard.expectLeader({ leaderAmong: cluster.ids.filter((one) => one !== leader) });
   const next = (await dashboard.standing('leader').getAttribute('data-node'))!;
-  await dashboard.page.locator('[data-dock="terminals"]').scrollIntoViewIfNeeded();
+  await dashboard.page.getByRole('link', { name: 'Terminals' }).click();
   await expect(dashboard.terminal(next)).toContainText(/leader/i);
 });
 

@@ -240,6 +240,8 @@ test('a change says its consequence, and the page says what it cannot show', asy
   await expect(dashboard.headline).toContainText('gateway lost');
   await expect(tail).toHaveText('not current');
 
+  // The open page would go on reading messages with the next login's cookie.
+  await page.goto('about:blank');
   await cluster.startGateway(['--bind', '127.0.0.1', '--public-url', cluster.url]);
   await page.goto(`/?token=${cluster.token('look')}`);
   await dashboard.expectLive();

@@ -67,7 +67,7 @@ test('a frozen leader is never a second leader, and the page says why it was rep
   await expect(page.getByText('no connection')).toHaveCount(0);
   const old = await until('a leader', async () => leaders(await look(cluster))[0]);
   expect(old.clock.lamport, 'no jump at the first start').toBeLessThan(1_000_000);
-  const focused = (await feed(page).locator('a.when').first().elementHandle())!;
+  const focused = (await feed(page).locator('.when').first().elementHandle())!;
   await focused.focus();
 
   process.kill(old.pid, 'SIGSTOP');
@@ -85,8 +85,8 @@ test('a frozen leader is never a second leader, and the page says why it was rep
     await expect.poll(() => story(page)).toMatch(new RegExp(told, 's'));
     expect(await focused.evaluate((link) => link === document.activeElement), 'the focus stays').toBe(true);
     const { term } = leaders(reports)[0]!;
-    const replay = feed(page).getByRole('link', { name: `replay the election of term ${term}` });
-    await expect(replay).toHaveAttribute('href', `/timeline/election?term=${term}`);
+    const replay = page.getByRole('link', { name: 'this election' });
+    await expect(replay).toHaveAttribute('href', `/timeline/election?term=${term}&play=1`);
     await expectGoodLooks(page, 'cluster-silent-leader');
   } finally {
     process.kill(old.pid, 'SIGCONT');

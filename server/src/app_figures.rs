@@ -1,14 +1,17 @@
 //! The counters of the app port (the port for an application's end users). The metrics and the dashboard show them.
 
+mod minute;
 mod usage;
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
+use wiber_api::{console::RefusalCount, people::ChatHealth};
 use wiber_protocol::gateway::UserOutage;
 use wiber_telemetry::metrics::{Kind, Page};
 
-use self::usage::DailyUsage;
+use self::{minute::LastMinute, usage::DailyUsage};
 
 /// Why the port has refused a command or closed a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,11 +82,34 @@ pub(crate) struct AppFigures {
     pub(crate) sockets: AtomicUsize,
     pub(crate) max_sockets: AtomicUsize,
     pub(crate) subscriptions: AtomicUsize,
-    pub(crate) messages: AtomicU64,
+    /// The queue of `--app-reports`.
+    pub(crate) reports: Option<String>,
+    messages: AtomicU64,
     refusals: [AtomicU64; LABELS.len()],
+    last_minute: Mutex<LastMinute>,
+}
+
+/// Lists the causes that have refusals, the most frequent one first.
+fn refusal_counts(counts: [u64; LABELS.len()]) -> Vec<RefusalCount> {
+    let counted = LABELS.into_iter().zip(counts).filter(|(_, count)| *count > 0);
+    let mut listed: Vec<_> = counted
+        .map(|(cause, count)| RefusalCount {
+            cause: cause.to_owned(),
+            count,
+        })
+        .collect();
+    listed.sort_by_key(|refusals| std::cmp::Reverse(refusals.count));
+    listed
 }
 
 impl AppFigures {
+    pub(crate) fn new(reports: Option<String>) -> Self {
+        Self {
+            reports,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn users(&self) -> usize {
         self.users.load(Relaxed)
     }
@@ -96,14 +122,31 @@ impl AppFigures {
         self.subscriptions.load(Relaxed)
     }
 
-    pub(crate) fn count_refusal(&self, cause: Cause) {
-        self.refusals[cause as usize].fetch_add(1, Relaxed);
+    /// Counts a stored message, which has `arrived` at that time.
+    pub(crate) fn count_message(&self, arrived: Instant) {
+        self.messages.fetch_add(1, Relaxed);
+        self.last_minute.lock().count_message(arrived, Instant::now());
     }
 
-    /// Returns the number of refusals since the start, for every cause.
-    pub(crate) fn refusals(&self) -> Vec<(&'static str, u64)> {
-        let counts = self.refusals.iter().map(|count| count.load(Relaxed));
-        LABELS.into_iter().zip(counts).collect()
+    pub(crate) fn count_refusal(&self, cause: Cause) {
+        self.refusals[cause as usize].fetch_add(1, Relaxed);
+        self.last_minute.lock().count_refusal(cause, Instant::now());
+    }
+
+    /// Returns the refusals since the start.
+    pub(crate) fn refusals(&self) -> Vec<RefusalCount> {
+        refusal_counts(self.refusals.each_ref().map(|count| count.load(Relaxed)))
+    }
+
+    pub(crate) fn chat_health(&self) -> ChatHealth {
+        let sum = self.last_minute.lock().sum(Instant::now());
+        ChatHealth {
+            users: self.users() as u64,
+            messages: sum.messages,
+            mean_delay_us: sum.delay_us.checked_div(sum.messages).unwrap_or(0),
+            max_delay_us: sum.max_delay_us,
+            refusals: refusal_counts(sum.refusals),
+        }
     }
 
     pub(crate) fn render_metrics(&self, page: &mut Page) {
@@ -149,8 +192,8 @@ impl AppFigures {
         }
         let name = "wiber_gateway_app_refusals_total";
         page.counter(name, "Refused commands and closed sockets of users.");
-        for (cause, count) in self.refusals() {
-            page.sample(name, &[("cause", cause)], count);
+        for (cause, count) in LABELS.into_iter().zip(&self.refusals) {
+            page.sample(name, &[("cause", cause)], count.load(Relaxed));
         }
     }
 }

@@ -205,7 +205,8 @@ impl AppPort {
 
     /// Serves users until the gateway closes.
     pub(crate) fn start(self, parts: GatewayParts) -> (Arc<AppFigures>, Arc<People>) {
-        let (figures, max_sockets) = (Arc::<AppFigures>::default(), parts.connections.limits.waiting);
+        let figures = Arc::new(AppFigures::new(self.policy.reports.clone()));
+        let max_sockets = parts.connections.limits.waiting;
         figures.max_sockets.store(max_sockets, Relaxed);
         let port = Arc::new_cyclic(|port: &Weak<Port>| {
             let port = port.clone();

@@ -304,7 +304,7 @@ impl Gateway {
             presence: PresenceLookup::new(people, client, messages.feeds.witness.clone()),
             recordings,
             trends: crate::trends::Trends::start(cluster.clone(), &closing),
-            sample: crate::sample::Sample::new(closing.clone()).into(),
+            sample: crate::sample::Sample::new(&closing).into(),
             notices,
             commit: self.commit,
             goals: goals.clone(),

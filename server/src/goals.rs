@@ -1,4 +1,4 @@
-//! Plays the scenes of the Goals page, one at a time. Each scene runs in a task of the gateway. The task always undoes
+//! Plays the scenes of the page `/goals`, one at a time. Each scene runs in a task of the gateway. The task always undoes
 //! the scene's changes, even after a failure. So the cluster is restored even if the user leaves the page.
 
 mod clock;

@@ -35,6 +35,7 @@ mod outage;
 mod overview;
 mod page;
 mod page_data;
+mod people;
 mod prefix;
 mod queue_jobs;
 mod queues;
@@ -103,6 +104,7 @@ pub(crate) fn router(
         .merge(chats::routes())
         .merge(rooms::routes())
         .merge(users::routes())
+        .merge(people::routes())
         .merge(batch::routes())
         .merge(results::routes())
         .merge(trace::routes())

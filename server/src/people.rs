@@ -44,6 +44,10 @@ const FRAMES_PER_ROUND: usize = 4;
 /// How long a user waits for the first contact between this gateway and the cluster, and for the check of removals.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Each socket of a user is present in this channel, so that every gateway knows who is online. No client can name the
+/// channel, because it has a space.
+const ONLINE_CHANNEL: &str = "all sockets";
+
 /// An event that the gateway forwards to its sockets, if it concerns any of them.
 #[derive(Clone, Copy)]
 pub(crate) enum Event<'a> {
@@ -274,6 +278,16 @@ impl People {
             shared: self.shared.clone(),
             number,
         }
+    }
+
+    /// Shows the user of a socket as online.
+    pub(crate) fn mark_online(&self, user: &str) -> PresenceGuard {
+        let who = SocketIdentity {
+            user: user.to_owned(),
+            client: String::new(),
+            info: None,
+        };
+        self.join(ONLINE_CHANNEL, &Arc::new(who))
     }
 
     /// Returns the sockets that are in `channel`, across all gateways.

@@ -1,253 +1,95 @@
-//! Sample traffic for an empty cluster: a shop with two workers and two customers. The busy customer orders in bursts,
-//! and the quiet customer at a slow, steady rate. Order 4711 fails until somebody restocks its item, and blocks the
-//! later orders of its store meanwhile. [`billing`] adds two queues.
+//! Sample traffic for an empty cluster: people who [`talk`], and a [`shop`] with jobs. Each runs by itself.
 
 mod billing;
+mod shop;
+mod talk;
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::sync::Arc;
 
-use anyhow::ensure;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
-use wiber_client::{Client, GroupSetup, JobError, Publish, Read, RecordDetails, SubscribeStart};
-use wiber_protocol::{
-    topic_op::TopicSettings,
-    work::{GroupChanges, OnExhausted, Order},
-};
+use wiber_client::{Client, TopicDetails};
 
-const ORDERS: &str = "sample.orders";
-const SHIPMENTS: &str = "sample.shipments";
-const STOCK: &str = "sample.stock";
-/// The sample's topics. [`ORDERS`] is created first and deleted last. So if `ORDERS` does not exist, no other part of
-/// the sample exists either.
-const TOPICS: [&str; 4] = [ORDERS, SHIPMENTS, STOCK, "dead.sample.orders.shipping"];
-const GROUP: &str = "shipping";
-/// The description of the sample's topics. Removing the sample deletes only topics that have this description.
+pub(crate) use self::{shop::Shop, talk::Talk};
+
+/// The description of the samples' topics. Removing a sample deletes only topics that have this description.
 const SAMPLE_TOPIC_DESCRIPTION: &str = "sample traffic";
-const FIRST_ORDER: usize = 4_700;
+/// The order that the shop cannot ship.
 const FAILING_ORDER: usize = 4_711;
-/// The number of orders that are published right at the start.
-const EARLY_ORDERS: usize = 30;
-/// The number of shops that the sample's busy customer orders for. That customer sends `BURST_ORDERS` orders at once
-/// every ten seconds. The quiet customer sends an order every two seconds.
-const STORE_COUNT: usize = 8;
-const BURST_ORDERS: usize = 24;
-const SHIPPING_TIME: Duration = Duration::from_millis(500);
-const ITEMS: [&str; 3] = ["chair", "desk", "shelf"];
-const SOLD_OUT: &str = "lamp";
 
 pub(crate) struct Sample {
-    closing: CancellationToken,
-    /// Cancelling this token stops the traffic. It is also cancelled if the traffic fails.
-    stop: Mutex<Option<CancellationToken>>,
-    /// A lock that is held while the sample traffic runs, and while the sample is being removed.
-    turn: Arc<tokio::sync::Semaphore>,
-    is_shipped: Arc<AtomicBool>,
+    pub(crate) shop: Shop,
+    pub(crate) talk: Talk,
 }
 
 impl Sample {
-    pub(crate) fn new(closing: CancellationToken) -> Self {
+    pub(crate) fn new(closing: &CancellationToken) -> Self {
         Self {
-            closing,
-            stop: Mutex::default(),
-            is_shipped: Arc::default(),
-            turn: tokio::sync::Semaphore::new(1).into(),
+            shop: Shop::new(Traffic::new(closing)),
+            talk: Talk::new(Traffic::new(closing)),
         }
-    }
-
-    pub(crate) fn is_running(&self) -> bool {
-        self.stop.lock().as_ref().is_some_and(|stop| !stop.is_cancelled())
-    }
-
-    /// Returns whether the failing order has been shipped, or `None` if the traffic is not running.
-    pub(crate) fn is_solved(&self) -> Option<bool> {
-        self.is_running().then(|| self.is_shipped.load(Ordering::Relaxed))
-    }
-
-    /// Returns whether the sample's topics exist. Needs no majority.
-    pub(crate) async fn exists(client: &Client) -> anyhow::Result<bool> {
-        let listed = client.topics_page_detailed(Some(ORDERS), None, 1).await?;
-        Ok(listed.first().is_some_and(is_sample_topic))
-    }
-
-    /// Starts the sample traffic from the beginning. Does nothing if the traffic is already running or is being
-    /// removed.
-    pub(crate) async fn start(&self, client: &Client) -> anyhow::Result<()> {
-        let Ok(turn) = self.turn.clone().try_acquire_owned() else {
-            return Ok(());
-        };
-        let stop = self.stop.lock().insert(self.closing.child_token()).clone();
-        let ends = stop.clone().drop_guard();
-        self.is_shipped.store(false, Ordering::Relaxed);
-        prepare(client).await?;
-        let has_queues = Box::pin(billing::prepare(client)).await?;
-        let (client, is_shipped) = (client.clone(), self.is_shipped.clone());
-        tokio::spawn(async move {
-            let (_turn, _ends) = (turn, ends);
-            let group = client.group(ORDERS, GROUP);
-            let work = || {
-                group.worker().run_until(stop.cancelled(), |job| {
-                    ship(client.clone(), job, is_shipped.clone())
-                })
-            };
-            let workers = async {
-                if let Err(error) = tokio::try_join!(Box::pin(work()), Box::pin(work())) {
-                    tracing::warn!("the sample traffic has ended: {error}");
-                }
-                stop.cancel();
-            };
-            let queues = async {
-                if has_queues && let Err(error) = billing::run(&client, &stop).await {
-                    tracing::warn!("a worker of the sample queues has failed: {error}");
-                }
-            };
-            tokio::join!(workers, queues, publish_orders(&client, &stop));
-        });
-        Ok(())
-    }
-
-    pub(crate) async fn remove(&self, client: &Client) -> anyhow::Result<()> {
-        self.stop.lock().iter().for_each(CancellationToken::cancel);
-        let _turn = self.turn.acquire().await;
-        delete(client).await
     }
 }
 
-fn is_sample_topic(topic: &wiber_client::TopicDetails) -> bool {
+/// Lets one run of a sample exist at a time.
+struct Traffic {
+    closing: CancellationToken,
+    /// Cancelling this token stops the traffic. It is also cancelled if the traffic fails.
+    stop: Mutex<Option<CancellationToken>>,
+    /// A lock that is held while the traffic runs, and while the sample is being removed.
+    turn: Arc<Semaphore>,
+}
+
+/// The traffic counts as running until this is dropped.
+struct Run {
+    stop: CancellationToken,
+    _turn: OwnedSemaphorePermit,
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+impl Traffic {
+    fn new(closing: &CancellationToken) -> Self {
+        Self {
+            closing: closing.clone(),
+            stop: Mutex::default(),
+            turn: Semaphore::new(1).into(),
+        }
+    }
+
+    fn is_running(&self) -> bool {
+        self.stop.lock().as_ref().is_some_and(|stop| !stop.is_cancelled())
+    }
+
+    /// Returns `None` if the traffic runs, or is being removed.
+    fn begin(&self) -> Option<Run> {
+        let turn = self.turn.clone().try_acquire_owned().ok()?;
+        let stop = self.stop.lock().insert(self.closing.child_token()).clone();
+        Some(Run { stop, _turn: turn })
+    }
+
+    /// Stops the traffic, and runs `removal` once it has ended.
+    async fn end_and(&self, removal: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+        self.stop.lock().iter().for_each(CancellationToken::cancel);
+        let _turn = self.turn.acquire().await;
+        removal.await
+    }
+}
+
+fn is_sample_topic(topic: &TopicDetails) -> bool {
     topic
         .settings
         .as_ref()
         .is_some_and(|settings| settings.description == SAMPLE_TOPIC_DESCRIPTION)
 }
 
-async fn delete(client: &Client) -> anyhow::Result<()> {
-    for queue in billing::QUEUES {
-        if client.topic(queue).await?.as_ref().is_some_and(is_sample_topic) {
-            for name in billing::companion_topics(queue) {
-                if client.topic(&name).await?.is_some() {
-                    client.delete_topic(&name).await?;
-                }
-            }
-            client.delete_topic(queue).await?;
-        }
-    }
-    for name in TOPICS.iter().rev() {
-        if client.topic(name).await?.as_ref().is_some_and(is_sample_topic) {
-            client.delete_topic(name).await?;
-        }
-    }
-    Ok(())
-}
-
-async fn prepare(client: &Client) -> anyhow::Result<()> {
-    for name in TOPICS.into_iter().chain(billing::QUEUES) {
-        ensure!(
-            client.topic(name).await?.as_ref().is_none_or(is_sample_topic),
-            "the topic {name} exists and is no sample; delete it first"
-        );
-    }
-    delete(client).await?;
-    for name in billing::QUEUES.into_iter().flat_map(billing::companion_topics) {
-        ensure!(
-            client.topic(&name).await?.is_none(),
-            "the topic {name} exists and is no sample; delete it first"
-        );
-    }
-    for name in TOPICS {
-        let settings = TopicSettings {
-            description: SAMPLE_TOPIC_DESCRIPTION.to_owned(),
-            max_records: Some(100_000),
-            keep_per_key: (name == STOCK).then_some(5),
-            ..TopicSettings::default()
-        };
-        client.create_topic(name, settings).await?;
-    }
-    for item in ITEMS.into_iter().chain([SOLD_OUT]) {
-        client
-            .send(&Publish::new(STOCK, if item == SOLD_OUT { "0" } else { "250" }).key(item))
-            .await?;
-    }
-    client
-        .send(
-            &Publish::new(STOCK, "40")
-                .key(SOLD_OUT)
-                .id("next-delivery-of-lamps")
-                .delay(Duration::from_hours(24)),
-        )
-        .await?;
-    let mut rules = GroupChanges::default();
-    (rules.order, rules.on_exhausted) = (Some(Order::Key), Some(OnExhausted::Hold));
-    (rules.max_deliveries, rules.backoff_ms) = (Some(3), Some(vec![500]));
-    rules.lanes = Some(1);
-    client
-        .group(ORDERS, GROUP)
-        .set(&GroupSetup::from(rules).start(SubscribeStart::Beginning))
-        .await?;
-    Ok(())
-}
-
-async fn publish_orders(client: &Client, stop: &CancellationToken) {
-    let mut numbers = FIRST_ORDER..;
-    for second in (0_u64..).take_while(|_| !stop.is_cancelled()) {
-        let busy = match second {
-            0 => EARLY_ORDERS,
-            _ if second % 10 == 0 => BURST_ORDERS,
-            _ => 0,
-        };
-        for (at, number) in (0..busy + usize::from(second % 2 == 1)).zip(&mut numbers) {
-            let item = if number == FAILING_ORDER {
-                SOLD_OUT
-            } else {
-                ITEMS[number % ITEMS.len()]
-            };
-            let text = format!(
-                r#"{{"order":{number},"item":"{item}","count":{},"currency":"EUR"}}"#,
-                1 + number % 5
-            );
-            let key = if at < busy {
-                format!("megamart.store-{}", 1 + number % STORE_COUNT)
-            } else {
-                "bakery.shop".to_owned()
-            };
-            // Do not cancel this publish on `stop`. A cancelled publish could still arrive later, and create the topic
-            // again after its removal.
-            if let Err(error) = client.send(&Publish::new(ORDERS, text).key(key)).await {
-                tracing::debug!("cannot publish a sample order: {error}");
-                break;
-            }
-        }
-        stop.run_until_cancelled(tokio::time::sleep(Duration::from_secs(1)))
-            .await;
-    }
-}
-
-async fn ship(client: Client, job: RecordDetails, is_shipped: Arc<AtomicBool>) -> Result<Publish, JobError> {
-    let order: Value =
-        serde_json::from_str(&job.text).map_err(|_| JobError::reject("an order must be JSON"))?;
-    let item = order["item"]
-        .as_str()
-        .ok_or_else(|| JobError::reject("the order names no item"))?;
-    let stock = client.read_page(&Read::value(STOCK, item)).await?.records.pop();
-    if stock
-        .and_then(|stock| stock.text.trim().parse::<u64>().ok())
-        .unwrap_or(0)
-        == 0
-    {
-        return Err(JobError::retry(format!(
-            "out of stock: the key {item} in the topic {STOCK} is not above 0"
-        )));
-    }
-    tokio::time::sleep(SHIPPING_TIME).await;
-    is_shipped.fetch_or(order["order"] == FAILING_ORDER, Ordering::Relaxed);
-    Ok(Publish::new(
-        SHIPMENTS,
-        json!({ "order": order["order"], "shipped": item }).to_string(),
-    ))
+/// Needs no majority.
+async fn sample_topic_exists(client: &Client, name: &str) -> anyhow::Result<bool> {
+    let listed = client.topics_page_detailed(Some(name), None, 1).await?;
+    Ok(listed.first().is_some_and(is_sample_topic))
 }

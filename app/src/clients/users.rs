@@ -2,17 +2,17 @@
 
 use leptos::prelude::*;
 use wiber_api::{
-    bidi::isolate_bidi,
     console::AppUsers,
     words::{bytes, count_with_noun, group_digits},
 };
 
 use crate::{
     markup::Markup,
+    pages,
     reactive::memo,
     ui::{
         parts::{paragraph, section},
-        sheet::{Columns, sheet},
+        sheet::{Columns, anchor, sheet},
     },
 };
 
@@ -69,15 +69,12 @@ pub(super) fn users_section(figures: Memo<Option<AppUsers>>) -> AnyView {
     let stored = memo(move || {
         let users = figures.get().unwrap_or_default().storing_most.into_iter();
         let rows = users.map(|each| {
-            let texts = [
-                isolate_bidi(&each.user),
-                bytes(each.bytes),
-                group_digits(each.refused),
+            let cells = vec![
+                anchor(&pages::person(&each.user), &each.user),
+                Markup::from_part(&bytes(each.bytes)),
+                Markup::from_part(&group_digits(each.refused)),
             ];
-            (
-                each.user,
-                texts.iter().map(|text| Markup::from_part(text)).collect(),
-            )
+            (each.user, cells)
         });
         rows.collect()
     });

@@ -21,6 +21,12 @@ use crate::{
 /// The page remembers this many entries, so that those of a node that no longer answers keep their words.
 const ENTRIES_KEPT: usize = 64;
 
+/// A scene's topic is named `scene.<seconds>-<eight hex digits>`.
+fn is_of_scene(topic: &str) -> bool {
+    let parts = topic.strip_prefix("scene.").and_then(|rest| rest.split_once('-'));
+    parts.is_some_and(|(seconds, tag)| seconds.parse::<u64>().is_ok() && tag.len() == 8)
+}
+
 /// Returns the picture of `read` with the contents of its cells. A picture of the present has `is_wanted`, and the nodes
 /// are asked only while that holds.
 pub fn with_contents(is_wanted: Option<Memo<bool>>, read: Memo<Picture>) -> Memo<Picture> {
@@ -103,6 +109,10 @@ fn describe(picture: &mut Picture, entries: &[EntrySummary], conversation: Optio
             let known = conversation.and_then(|conversation| conversation.message(topic, id));
             if let Some(first) = first {
                 cell.text = format!("same id as {}", group_digits(first.index));
+            } else if is_of_scene(topic) && cell.records == 1 {
+                // The name of a scene's topic says nothing, and the ids of its messages are words.
+                "message".clone_into(&mut cell.head);
+                cell.text.clone_from(id);
             } else if let Some(message) = known.filter(|known| known.is_own || cell.fate == Fate::Committed) {
                 cell.is_marked = sent.as_ref().is_some_and(|sent| sent.id == *id);
                 cell.head = if message.sender.is_empty() {

@@ -23,7 +23,7 @@ use crate::{
         submitted_form_error,
     },
     prefix::prefixed,
-    reactive::{Call, call, derived, memo},
+    reactive::{call, derived, memo},
     role::{IsPlayground, has_role},
     ui::ErrorNote,
 };
@@ -129,15 +129,13 @@ fn check_start_report(report: &StartReport) -> Result<(), ApiError> {
     Err(ApiError::new(each.join(" ")))
 }
 
-/// The buttons that start every stopped node and stop every running node.
+/// The link to the past, and the button that starts every stopped node.
 #[component]
 pub fn ClusterControls(facts: ClusterSignals) -> impl IntoView {
     let start = call(|| async { check_start_report(&start_cluster().await?) });
-    let stop = call(stop_cluster);
     let forbidden = !has_role(UserRole::Operate);
     let summary = facts.summary;
     let nothing_to_start = move || summary.with(|summary| summary.startable.is_empty());
-    let nothing_to_stop = move || summary.with(|summary| summary.running.is_empty());
     let start_word = derived(move || {
         if start.pending().get() {
             return "Starting".to_owned();
@@ -151,14 +149,11 @@ pub fn ClusterControls(facts: ClusterSignals) -> impl IntoView {
         })
     });
     let urgent = move || summary.with(|summary| !summary.has_quorum() && !summary.startable.is_empty());
-    let error_of = |call: Call| call.value().get().and_then(Result::err);
-    let error = move || error_of(start).or_else(|| error_of(stop));
-    let asks = !use_context().is_some_and(|IsPlayground(is)| is);
+    let error = move || start.value().get().and_then(Result::err);
     let from_form = submitted_form_error(&[StartCluster::PATH, StopCluster::PATH, ActOnNode::PATH]);
     view! {
         <div class="actions">
-            <a class="btn rewind needs-wasm" href=prefixed("/rewind")>"Rewind"</a>
-            <form method="post" action=prefixed(StartCluster::url())>
+            <form method="post" action=prefixed(StartCluster::url()) hidden=move || nothing_to_start() && !start.pending().get()>
                 <button
                     class="btn start-all"
                     disabled=forbidden
@@ -176,58 +171,73 @@ pub fn ClusterControls(facts: ClusterSignals) -> impl IntoView {
                     {start_word}
                 </button>
             </form>
-            <form method="post" action=prefixed(StopCluster::url())>
-                <button
-                    class="btn"
-                    type=if asks { "button" } else { "submit" }
-                    popovertarget=asks.then_some("stop-all")
-                    disabled=forbidden
-                    data-tip=move || {
-                        summary
-                            .with(|summary| {
-                                if forbidden {
-                                    FORBIDDEN_TEXT.to_owned()
-                                } else if summary.running.is_empty() {
-                                    "Nothing is running.".to_owned()
-                                } else {
-                                    consequence_of_stop_all(summary)
-                                }
-                            })
+            <a class="btn rewind needs-wasm" href=prefixed("/rewind")>"Rewind"</a>
+        </div>
+        <ErrorNote error=derived(move || error().or_else(|| from_form.clone())) />
+    }
+    .into_any()
+}
+
+/// The button that stops every running node. Outside a playground, it asks first.
+#[component]
+pub fn StopAll(facts: ClusterSignals) -> impl IntoView {
+    let stop = call(stop_cluster);
+    let forbidden = !has_role(UserRole::Operate);
+    let summary = facts.summary;
+    let nothing_to_stop = move || summary.with(|summary| summary.running.is_empty());
+    let asks = !use_context().is_some_and(|IsPlayground(is)| is);
+    view! {
+        <form method="post" action=prefixed(StopCluster::url())>
+            <button
+                class="btn"
+                type=if asks { "button" } else { "submit" }
+                popovertarget=asks.then_some("stop-all")
+                disabled=forbidden
+                data-tip=move || {
+                    summary
+                        .with(|summary| {
+                            if forbidden {
+                                FORBIDDEN_TEXT.to_owned()
+                            } else if summary.running.is_empty() {
+                                "Nothing is running.".to_owned()
+                            } else {
+                                consequence_of_stop_all(summary)
+                            }
+                        })
+                }
+                aria-disabled=move || (nothing_to_stop() || stop.pending().get()).then_some("true")
+                aria-busy=move || stop.pending().get().to_string()
+                on:click=move |event| {
+                    let can_stop = !nothing_to_stop() && !stop.pending().get();
+                    if !(asks && can_stop) {
+                        event.prevent_default();
                     }
-                    aria-disabled=move || (nothing_to_stop() || stop.pending().get()).then_some("true")
-                    aria-busy=move || stop.pending().get().to_string()
+                    if can_stop && !asks {
+                        stop.dispatch(());
+                    }
+                }
+            >
+                {derived(move || if stop.pending().get() { "Stopping" } else { "Stop all" })}
+            </button>
+            <div id="stop-all" popover="auto" role="alertdialog" aria-label="Stop all nodes?">
+                <p><b>"Stop all nodes? "</b>"Nothing is stored or delivered until they run again."</p>
+                <button type="button" class="btn" popovertarget="stop-all" autofocus>"Keep them running"</button>
+                <button
+                    class="btn alarm"
                     on:click=move |event| {
-                        let can_stop = !nothing_to_stop() && !stop.pending().get();
-                        if !(asks && can_stop) {
-                            event.prevent_default();
-                        }
-                        if can_stop && !asks {
-                            stop.dispatch(());
+                        event.prevent_default();
+                        stop.dispatch(());
+                        if let Some(question) = document().get_element_by_id("stop-all") {
+                            // Close the confirmation popover by removing and restoring its `popover` attribute.
+                            _ = question.remove_attribute("popover").and(question.set_attribute("popover", "auto"));
                         }
                     }
                 >
-                    {derived(move || if stop.pending().get() { "Stopping" } else { "Stop all" })}
+                    "Yes, stop them"
                 </button>
-                <div id="stop-all" popover="auto" role="alertdialog" aria-label="Stop all nodes?">
-                    <p><b>"Stop all nodes? "</b>"Nothing is stored or delivered until they run again."</p>
-                    <button type="button" class="btn" popovertarget="stop-all" autofocus>"Keep them running"</button>
-                    <button
-                        class="btn alarm"
-                        on:click=move |event| {
-                            event.prevent_default();
-                            stop.dispatch(());
-                            if let Some(question) = document().get_element_by_id("stop-all") {
-                                // Close the confirmation popover by removing and restoring its `popover` attribute.
-                                _ = question.remove_attribute("popover").and(question.set_attribute("popover", "auto"));
-                            }
-                        }
-                    >
-                        "Yes, stop them"
-                    </button>
-                </div>
-            </form>
-        </div>
-        <ErrorNote error=derived(move || error().or_else(|| from_form.clone())) />
+            </div>
+            <ErrorNote error=derived(move || stop.value().get().and_then(Result::err)) />
+        </form>
     }
     .into_any()
 }

@@ -99,6 +99,27 @@ fn split_at_names<'a>(text: &'a str, names: &[String]) -> Vec<(&'a str, bool)> {
 
 #[component]
 pub fn EventList() -> impl IntoView {
+    view! {
+        <section class="happened" aria-labelledby="happened">
+            <div class="title">
+                <h2 id="happened">"What happened"</h2>
+                <p>"Newest first. A time opens that moment on the timeline."</p>
+            </div>
+            {event_feed(Detail::Linked)}
+        </section>
+    }
+    .into_any()
+}
+
+/// Whether the lines of the list have links and explanations.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Detail {
+    Plain,
+    Linked,
+}
+
+/// The list without its title.
+pub fn event_feed(detail: Detail) -> AnyView {
     let live = use_live();
     let lines = memo(move || lines(live.cluster_events().into()));
     // In a recording, add all new lines at once, because a jump in time can bring a hundred lines.
@@ -107,32 +128,31 @@ pub fn EventList() -> impl IntoView {
     } else {
         add_lines_incrementally(lines)
     };
-    let draw = |line: Line| match line {
-        Line::Term(term) => heading(term),
-        Line::Event(event) => event_row(&event),
+    let draw = move |line: Line| match line {
+        Line::Term(term) => heading(term, detail),
+        Line::Event(event) => event_row(&event, detail),
     };
     view! {
-        <section class="happened" aria-labelledby="happened">
-            <div class="title">
-                <h2 id="happened">"What happened"</h2>
-                <p>"Newest first. A time opens that moment on the timeline."</p>
-            </div>
-            <div class="set feed" tabindex="0" role="log" aria-live="off" aria-label="Newest first">
-                <p class="nothing" hidden=derived(move || !lines.with(Vec::is_empty))>
-                    "Nothing yet. Node starts, elections and failures appear here."
-                </p>
-                <ol>
-                    <For each=move || drawn_lines.get() key=Line::key children=draw />
-                </ol>
-            </div>
-        </section>
+        <div class="set feed" tabindex="0" role="log" aria-live="off" aria-label="Newest first">
+            <p class="nothing" hidden=derived(move || !lines.with(Vec::is_empty))>
+                "Nothing yet. Node starts, elections and failures appear here."
+            </p>
+            <ol>
+                <For each=move || drawn_lines.get() key=Line::key children=draw />
+            </ol>
+        </div>
     }
     .into_any()
 }
 
-fn heading(term: u64) -> AnyView {
-    if term == 0 {
-        return view! { <li class="era"><b>"Start-up"</b></li> }.into_any();
+fn heading(term: u64, detail: Detail) -> AnyView {
+    if term == 0 || detail == Detail::Plain {
+        let name = if term == 0 {
+            "Start-up".to_owned()
+        } else {
+            format!("Term {term}")
+        };
+        return view! { <li class="era"><b>{name}</b></li> }.into_any();
     }
     view! {
         <li class="era">
@@ -146,11 +166,13 @@ fn heading(term: u64) -> AnyView {
     .into_any()
 }
 
-fn event_row(event: &ClusterEvent) -> AnyView {
+fn event_row(event: &ClusterEvent, detail: Detail) -> AnyView {
     let live = use_live();
     let (at_ms, alarm) = (event.at_ms, event.alarm);
     let mut names = untrack(|| live.node_ids());
-    names.extend(EXPLAINED_TERMS.map(|(name, _)| name.to_owned()));
+    if detail == Detail::Linked {
+        names.extend(EXPLAINED_TERMS.map(|(name, _)| name.to_owned()));
+    }
     let draw = |(piece, is_name): (&str, bool)| match EXPLAINED_TERMS.iter().find(|(name, _)| *name == piece)
     {
         Some((_, word)) => explained(*word, piece),
@@ -161,11 +183,14 @@ fn event_row(event: &ClusterEvent) -> AnyView {
         .into_iter()
         .map(draw)
         .collect();
+    let time = view! { <time class="m">{derived(move || live.time_of_day(at_ms))}</time> }.into_any();
+    let when = match detail {
+        Detail::Linked => view! { <a class="when" href=event_link(at_ms)>{time}</a> }.into_any(),
+        Detail::Plain => view! { <span class="when" tabindex="-1">{time}</span> }.into_any(),
+    };
     view! {
         <li class:attention=alarm>
-            <a class="when" href=event_link(at_ms)>
-                <time class="m">{derived(move || live.time_of_day(at_ms))}</time>
-            </a>
+            {when}
             <span class="what">
                 {alarm.then(|| view! { <span class="alarm attention-mark">"! "</span> })}
                 {pieces}

@@ -1,11 +1,10 @@
 //! Values on the Cluster page that depend on all nodes. They are computed once for the page, not once for each row.
 
 use leptos::prelude::*;
-use wiber_api::{node_state::ClusterSummary, view::newest_members};
+use wiber_api::{log_match::ReferenceLog, node_state::ClusterSummary, view::newest_members};
 use wiber_protocol::status::MemberList;
 
 use super::{
-    figure::axis::Axis,
     headline::{gateway_lost_headline, headline},
     trouble::{slow_disks, wrong_clocks},
 };
@@ -21,19 +20,18 @@ pub struct ClusterSignals {
     pub summary: Memo<ClusterSummary>,
     /// The members of the cluster; empty before a cluster has formed.
     pub members: Memo<MemberList>,
-    /// The scale that all log figures share; `None` while no node has a log.
-    pub axis: Memo<Option<Axis>>,
+    /// The log with which the others are compared; `None` while no node has a log.
+    pub reference: Memo<Option<ReferenceLog>>,
     pub headline: Memo<Headline>,
     /// Names of the nodes whose clocks disagree with the majority of clocks.
     pub outvoted: Memo<Vec<String>>,
     /// Names of the nodes whose disks are much slower than the fastest one.
     pub slow_disks: Memo<Vec<String>>,
-    /// Whether the logs grow too fast for their cells to be read.
+    /// Whether the logs grow too fast for the figure to show each entry.
     pub is_busy: Memo<bool>,
 }
 
-/// The cells give way to bars from the first of these rates, in records a second. They return below the second, so
-/// that a rate near the limit does not make the figure flicker.
+/// A cluster is busy from the first of these rates, in records a second, and until it falls below the second.
 const BUSY_RATES: [f64; 2] = [8.0, 3.0];
 
 impl ClusterSignals {
@@ -41,11 +39,10 @@ impl ClusterSignals {
         // Copy the nodes once, and compute all values below from that copy.
         let nodes = memo(move || live.nodes());
         let summary = memo(move || ClusterSummary::of_nodes(&nodes.read()));
-        let axis = memo(move || Axis::from_nodes(&nodes.read()));
         Self {
             summary,
             members: memo(move || newest_members(nodes.read().iter()).unwrap_or_default()),
-            axis,
+            reference: memo(move || ReferenceLog::from_nodes(&nodes.read())),
             outvoted: memo(move || wrong_clocks(&nodes.read())),
             slow_disks: memo(move || slow_disks(&nodes.read())),
             is_busy: Memo::new(move |was| {

@@ -45,8 +45,10 @@ pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
         }
     }
     for voter in &summary.verdict.voters {
-        // Leave absent nodes out, because the node rows and the notes above already say why they are absent.
-        if let Some(trouble) = voter.trouble.filter(|trouble| *trouble != Trouble::Absent) {
+        // The rows and the notes above say why a node is absent, and the headline names those that are cut off.
+        let is_told =
+            |trouble| trouble == Trouble::Absent || trouble == Trouble::CutOff && !summary.cut_off.is_empty();
+        if let Some(trouble) = voter.trouble.filter(|trouble| !is_told(*trouble)) {
             headline.explanation += &[" ", &voter.id, " ", trouble.words(), "."].concat();
         }
     }
@@ -90,12 +92,23 @@ const STATE_PHRASES: [(NodeState, &str, &str); 6] = [
     ),
 ];
 
+/// Names the nodes that are cut off, and counts those that are alive unless that count would hide the partition.
 fn alive_clause(summary: &ClusterSummary) -> Vec<Piece> {
-    vec![plain(format!(
-        "{} of {} alive",
-        summary.answering().count(),
-        summary.voters
-    ))]
+    let alive = summary.answering().count();
+    let count = format!("{alive} of {} alive", summary.voters);
+    let verb = match summary.cut_off.len() {
+        0 => return vec![plain(count)],
+        1 => " is cut off",
+        _ => " are cut off",
+    };
+    let mut clause = vec![
+        coloured(join_with_and(&summary.cut_off), Colour::Alarm),
+        plain(verb),
+    ];
+    if alive < summary.voters {
+        clause.push(plain(format!(", {count}")));
+    }
+    clause
 }
 
 fn all_stopped_headline(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {

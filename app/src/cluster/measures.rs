@@ -2,13 +2,15 @@
 
 use leptos::prelude::*;
 use wiber_api::{
+    log_match::{self, ReferenceLog},
+    stage::status_if_formed,
     view::{NodeView, round_trip_ms},
     words::{NBSP, as_float, bytes, clock_difference, error_bound, group_digits, millis, offset_and_bound},
 };
 use wiber_protocol::status::{ClockState, ClockStatus, NodeStatus, PeerStatus};
 
-use super::figure::positions_text;
 use crate::{
+    pages,
     past::href_unless_recording,
     prefix::prefixed,
     reactive::memo,
@@ -39,7 +41,45 @@ pub(super) fn measures(node: Memo<NodeView>) -> AnyView {
                 .into_any(),
         ),
     ];
-    view! { <dl class="measures small">{facts}</dl> }.into_any()
+    let id = node.read_untracked().id.clone();
+    let page = href_unless_recording(pages::node(&id));
+    let page = page.map(|href| view! { <a class="word node-page" href=href>{format!("{id}’s page")}</a> });
+    view! { <dl class="measures small">{facts}</dl>{page} }.into_any()
+}
+
+fn positions_text(status: &NodeStatus) -> String {
+    let own = [
+        ("log start", status.first_log_index),
+        ("applied", status.applied_index),
+        ("commit", status.commit_index),
+        ("flushed", status.flushed_index),
+        ("last", status.last_log_index),
+    ];
+    let own = own
+        .into_iter()
+        .map(|(name, index)| format!("{name} {}", group_digits(index)));
+    let peers = status.peers.iter();
+    let matches = peers.filter_map(|peer| {
+        Some(format!(
+            "match of {} {}",
+            peer.id,
+            group_digits(peer.match_index?)
+        ))
+    });
+    own.chain(matches).collect::<Vec<_>>().join(", ")
+}
+
+/// Describes a log as text, for screen readers.
+pub(super) fn describe_log(node: &NodeView, reference: Option<&ReferenceLog>) -> String {
+    let Some(status) = status_if_formed(node) else {
+        return format!("{} has no log yet", node.id);
+    };
+    let term = (log_match::terms(status).last())
+        .map(|run| format!(", term {} from entry {}", run.term, group_digits(run.first_index)));
+    let doomed = (reference.and_then(|reference| reference.entries_to_be_replaced(status)))
+        .map(|entries| format!(", doomed from entry {}", group_digits(entries.first_index)));
+    let rest: String = term.into_iter().chain(doomed).collect();
+    format!("{}: {}{rest}", node.id, positions_text(status))
 }
 
 /// Formats the offset of a clock from cluster time, with its error bound.

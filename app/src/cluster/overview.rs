@@ -1,22 +1,21 @@
 //! The headline and the figure of all logs, which the Cluster page and the player show.
 
 use leptos::prelude::*;
-use wiber_api::{bidi::isolate_bidi, stage::Picture, view::NodeView, words::bytes};
+use wiber_api::{bidi::isolate_bidi, stage::Picture, view::NodeView};
 
 use super::{
     contents::with_contents,
     controls::ClusterControls,
     facts::ClusterSignals,
-    members::Members,
-    row::{coarse_duration_text, row_parts},
+    row::row_parts,
     stage::{Picked, arrivals, stage},
 };
 use crate::{
     conversation::OpenConversation,
-    live::use_live,
+    live::{Live, use_live},
     markup::{Markup, markup},
     pages,
-    past::{election_link, href_unless_recording, unless_in_recording, use_recording},
+    past::{election_link, href_unless_recording, is_in_recording, unless_in_recording, use_recording},
     prefix::prefixed,
     reactive::{each_name, memo},
     ui::{
@@ -27,28 +26,42 @@ use crate::{
     },
 };
 
-/// The figure of the Cluster page, with the warnings and the members below it.
+/// The figure of the Cluster page, with the warnings below it.
 #[component]
 pub fn TheLog(facts: ClusterSignals) -> impl IntoView {
     view! {
         <section class="the-log" aria-labelledby="the-log">
             {titled_stage(facts, None, pages::node)}
             <Warnings facts />
-            {disk_and_ports()}
-            {unless_in_recording(&|| view! { <Members facts /> }.into_any())}
         </section>
     }
     .into_any()
 }
 
-/// Renders the figure of the nodes' reports under its title. Each node's name links to `href`.
-pub fn titled_stage(facts: ClusterSignals, picked: Option<Picked>, href: fn(&str) -> String) -> AnyView {
-    let (live, is_busy) = (use_live(), facts.is_busy);
-    let reported = memo(move || {
+/// Returns the picture of the nodes' reports. While the cluster is busy, the cells of a live picture change once a second,
+/// so that they can be read.
+fn reported_picture(live: Live, is_busy: Memo<bool>) -> Memo<Picture> {
+    let is_live = !is_in_recording();
+    let timed = Memo::new(move |before: Option<&(Picture, Option<u32>)>| {
         let mut picture = Picture::of_nodes(&live.nodes(), None);
         picture.hops.retain(|hop| hop.is_ballot || !is_busy.get());
-        picture
+        let second = (is_live && is_busy.get()).then(|| live.seconds_shown());
+        if let Some((shown, _)) = before.filter(|(_, shown_in)| second.is_some() && *shown_in == second) {
+            let has_same_roles =
+                (shown.rows.iter().map(|row| row.state)).eq(picture.rows.iter().map(|row| row.state));
+            if has_same_roles {
+                picture.rows.clone_from(&shown.rows);
+            }
+        }
+        (picture, second)
     });
+    memo(move || timed.read().0.clone())
+}
+
+/// Renders the figure of the nodes' reports under its title. With `picked`, each node's name links to `href`.
+pub fn titled_stage(facts: ClusterSignals, picked: Option<Picked>, href: fn(&str) -> String) -> AnyView {
+    let is_busy = facts.is_busy;
+    let reported = reported_picture(use_live(), is_busy);
     let picture = with_contents(Some(memo(move || !is_busy.get())), reported);
     let travelled = Memo::new(move |before: Option<&(Picture, Markup)>| {
         let (now, before) = (reported.get(), before.cloned().unwrap_or_default());
@@ -65,27 +78,24 @@ pub fn titled_stage(facts: ClusterSignals, picked: Option<Picked>, href: fn(&str
     view! {
         <div class="title">
             <h2 id="the-log">"The nodes and their logs"</h2>
-            <p>{move || legend(is_busy.get())}</p>
+            {conversation.map(|conversation| own_message(picture, conversation))}
+            <p class="reading-help">{move || legend(is_busy.get())}</p>
             {again_links(facts, conversation)}
         </div>
-        {stage(picture, picked, Some(overlay), move |id| row_parts(href(&id), id, facts))}
-        {conversation.map(|conversation| own_message(picture, conversation))}
+        {stage(picture, picked, Some(overlay), move |id| row_parts(picked.map(|_| href(&id)), id, facts))}
     }
     .into_any()
 }
 
 fn legend(is_busy: bool) -> AnyView {
-    let words = [Word::Entry, Word::Commit, Word::Majority, Word::Match];
     let text = match (use_recording().is_some_and(|past| !past.is_intact), is_busy) {
-        (true, _) => "Each cell is an [entry]. “Committed” is a node’s own claim, which may be false here.",
-        (_, true) => {
-            "Each bar is an [entry], green once [committed] by a [majority]. The leader tracks each [match]."
-        }
+        (true, _) => "Each cell is an entry. “[Committed]” is a node’s own claim, which may be false here.",
+        (_, true) => "Each log’s newest entries, once a second. A green one is [committed].",
         (_, false) => {
-            "Each cell is an [entry]. It is [committed], and so safe, once a [majority] has it on disk."
+            "Each cell is an entry. It is [committed], and so safe, once a majority has it on disk."
         }
     };
-    explained_text(text, &words)
+    explained_text(text, &[Word::Commit])
 }
 
 /// The links that replay this page's newest message and the newest election.
@@ -162,53 +172,10 @@ pub fn Lede(facts: ClusterSignals) -> impl IntoView {
                 {each_name(facts.outvoted, |id| alarm_link(prefixed("/time"), format!("{id}’s clock is wrong.")))}
                 {explanation}
             </p>
-            {unless_in_recording(&tour_invitation)}
             <p class="vh" role="status">{spoken}</p>
         </div>
     }
     .into_any()
-}
-
-fn tour_invitation() -> AnyView {
-    view! {
-        <p class="tour-invite"><i>"Wiber is a fault-tolerant messaging system. "</i><a class="needs-wasm" href=prefixed("/?tour=1")>"Take the tour"</a></p>
-    }
-    .into_any()
-}
-
-/// The page shows no forecast for a disk that takes longer than this to fill up.
-const MAX_DISK_FORECAST_S: u64 = 86_400;
-
-/// Renders one line that shows which disk will be full first, and the addresses for NATS clients.
-fn disk_and_ports() -> AnyView {
-    let live = use_live();
-    let text = memo(move || {
-        let nodes = live.nodes();
-        let statuses = nodes.iter().filter_map(NodeView::live_status);
-        let disks = statuses.clone().filter_map(|status| {
-            let disk = status.storage.disk?;
-            Some((
-                disk.full_in_s
-                    .unwrap_or(MAX_DISK_FORECAST_S)
-                    .min(MAX_DISK_FORECAST_S),
-                disk.free_bytes,
-                &status.id,
-            ))
-        });
-        let disk = disks.min().map(|(seconds, free, id)| match seconds {
-            0 => format!("{id}’s disk is full."),
-            MAX_DISK_FORECAST_S => format!("Each disk has {} free or more.", bytes(free)),
-            _ => format!(
-                "{id}’s disk has {} free, and is full in {}.",
-                bytes(free),
-                coarse_duration_text(seconds * 1_000)
-            ),
-        });
-        let ports: Vec<&str> = statuses.filter_map(|status| status.nats.as_deref()).collect();
-        let label = if ports.is_empty() { "" } else { " NATS: " };
-        disk.unwrap_or_default() + label + &ports.join(", ")
-    });
-    view! { <p class="disk-and-ports small" title=move || text.get()>{text}</p> }.into_any()
 }
 
 fn alarm_link(href: String, text: String) -> AnyView {
@@ -227,7 +194,8 @@ fn Warnings(facts: ClusterSignals) -> impl IntoView {
             let no_part = statuses.filter_map(|status| members.why_no_part(status));
             no_part.collect()
         });
-        for node in nodes.iter().filter(|node| node.takes_part()) {
+        // A deposed leader warns of a cluster that no longer exists.
+        for node in nodes.iter().filter(|node| node.takes_part() && !node.deposed) {
             for warning in node.status.iter().flat_map(|status| &status.warnings) {
                 // A gateway's report is in the list of what needs attention.
                 if !warnings.contains(warning)

@@ -1,10 +1,9 @@
-//! What a node's reports add to its row of the figure: its controls, its bars under load, and its troubles.
+//! What a node's reports add to its row of the figure: its controls, its positions and its troubles.
 
 use leptos::prelude::*;
 use wiber_api::{
     injected,
     log_match::{self, Entries},
-    stage::status_if_formed,
     view::{NodeView, ProcessState},
     words::{NBSP, count_with_noun, duration, group_digits, join_with_and, millis},
 };
@@ -13,8 +12,7 @@ use wiber_protocol::status::{FaultKind, NodeStatus};
 use super::{
     controls::row_controls,
     facts::ClusterSignals,
-    figure,
-    measures::{clock_text, measures},
+    measures::{clock_text, describe_log, measures},
     stage::RowParts,
 };
 use crate::{
@@ -32,24 +30,15 @@ use crate::{
 const REPLACED_SHOWN_ENTRIES: u64 = 60;
 
 /// Returns the parts of the row of `id`, whose name links to `href`.
-pub(super) fn row_parts(href: String, id: String, facts: ClusterSignals) -> RowParts {
+pub(super) fn row_parts(href: Option<String>, id: String, facts: ClusterSignals) -> RowParts {
     let (live, id) = (use_live(), StoredValue::new(id));
     let node = memo(move || live.node(&id.get_value()));
     let replaced = discarded_entries(node);
-    let log = memo(move || {
-        let (node, axis) = (node.read(), facts.axis.read());
-        let drawn = axis
-            .as_ref()
-            .zip(status_if_formed(&node))
-            .filter(|_| facts.is_busy.get());
-        (
-            figure::description(&node, axis.as_ref()),
-            drawn.map(|(axis, status)| figure::draw(axis, status, replaced.get())),
-        )
-    });
     RowParts {
-        href: href_unless_recording(href),
-        log: Some(log),
+        href,
+        description: Some(memo(move || {
+            describe_log(&node.read(), facts.reference.read().as_ref())
+        })),
         controls: Some(row_controls(
             (!is_in_recording()).then_some(id),
             node,
@@ -133,7 +122,7 @@ fn discarded_entries(node: Memo<NodeView>) -> Memo<Option<Entries>> {
 }
 
 /// Formats a duration. Omits the seconds if the duration is a minute or more, so that an idle page rarely changes.
-pub(super) fn coarse_duration_text(ms: u64) -> String {
+pub(crate) fn coarse_duration_text(ms: u64) -> String {
     match ms / 60_000 {
         minutes @ 1..60 => count_with_noun(minutes, "min", "min"),
         _ => duration(ms),

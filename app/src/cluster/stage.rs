@@ -22,8 +22,8 @@ const FEW_NODES: usize = 3;
 #[derive(Default)]
 pub struct RowParts {
     pub href: Option<String>,
-    /// The log's positions in words, and its bars while the cluster is busy.
-    pub log: Option<Memo<(String, Option<Markup>)>>,
+    /// The log's positions in words.
+    pub description: Option<Memo<String>>,
     pub controls: Option<AnyView>,
     pub troubles: Option<AnyView>,
 }
@@ -67,15 +67,14 @@ fn row(picture: Memo<Picture>, parts: RowParts, id: String) -> AnyView {
     });
     let state = memo(move || own.read().state);
     let text = move |of: fn(&PictureRow) -> String| memo(move || own.with(of));
-    let log = memo(move || {
-        let bars = parts.log.and_then(|log| log.get().1);
-        bars.unwrap_or_else(|| cells::draw(&picture.read(), &own.read()))
-    });
-    let label = derived(move || {
-        parts
-            .log
-            .map_or_else(|| format!("The log of {}", name.get_value()), |log| log.get().0)
-    });
+    let log = memo(move || cells::draw(&picture.read(), &own.read()));
+    let label =
+        (parts.description).unwrap_or_else(|| memo(move || format!("The log of {}", name.get_value())));
+    // The keyboard selects a node by focusing its name.
+    let name_view = match parts.href {
+        Some(href) => view! { <a class="name" href=href>{name.get_value()}</a> }.into_any(),
+        None => view! { <span class="name" tabindex="-1">{name.get_value()}</span> }.into_any(),
+    };
     let remark = memo(move || own.with(remark));
     view! {
         <article
@@ -86,7 +85,7 @@ fn row(picture: Memo<Picture>, parts: RowParts, id: String) -> AnyView {
         >
             <div class="who">
                 <h3 class=text(|row| row.state.colour().class().to_owned())>
-                    <a class="name" href=parts.href>{name.get_value()}</a>
+                    {name_view}
                     " "
                     <span class="role">{move || state_icon(state.get())}{text(|row| row.state.label().to_owned())}</span>
                 </h3>

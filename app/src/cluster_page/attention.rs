@@ -1,25 +1,24 @@
-//! The lines below the headline: the state of the queues and the problems that need attention. An empty cluster shows first
-//! steps instead.
+//! The lines below the headline: how the chat and the queues are doing, and the problems that need attention.
 
 use leptos::prelude::*;
-use serde::de::IgnoredAny;
 use wiber_api::{
-    attention::Attention,
-    role::UserRole,
-    words::{count_with_noun, group_digits, rough_duration},
+    attention::{Attention, SAMPLE_CHAT},
+    people::ChatHealth,
+    words::{count_with_noun, group_digits, rough_duration, us_as_millis},
 };
 use wiber_protocol::jobs::QUEUE_GROUP;
 
 use crate::{
+    conversation::DEFAULT_CONVO,
     markup::{Markup, markup, markup_signal},
     prefix::prefixed,
     reactive::memo,
-    rest::{self, Refresh},
-    role::has_role,
+    rest::Loaded,
+    sample::{self, Offer},
     ui::{
         addresses::addresses,
-        controls::{button, is_empty, text},
-        parts::{Operation, span, text_if},
+        controls::{is_empty, text},
+        parts::{link, paragraph, text_if},
         sheet::anchor,
     },
 };
@@ -86,67 +85,68 @@ fn queues_summary(attention: &Attention) -> (String, Markup) {
     (count_with_noun(all.count, "queue", "queues"), state)
 }
 
-fn sample_puzzle_text(attention: &Attention) -> String {
-    match attention.is_sample_solved {
-        None => "",
-        Some(false) => "The sample asks: why is order 4711 not shipped?",
-        Some(true) => "Solved: order 4711 is shipped.",
-    }
-    .to_owned()
+fn chat_summary(chat: &ChatHealth) -> String {
+    let milliseconds = |us: u64| us_as_millis(us.cast_signed());
+    let delay = format!(
+        ", stored in {}\u{a0}ms (at worst {})",
+        milliseconds(chat.mean_delay_us),
+        milliseconds(chat.max_delay_us)
+    );
+    let refused: u64 = chat.refusals.iter().map(|each| each.count).sum();
+    let cause = chat.refusals.first().map(|most| {
+        let share = text_if(most.count < refused, "mostly ");
+        format!(" ({share}{})", most.cause.replace('_', " "))
+    });
+    format!(
+        "{} online. Last minute: {}{}, {}{}.",
+        count_with_noun(chat.users, "user", "users"),
+        count_with_noun(chat.messages, "message", "messages"),
+        text_if(chat.messages > 0, delay),
+        count_with_noun(refused, "refusal", "refusals"),
+        cause.unwrap_or_default()
+    )
 }
 
-pub(super) fn attention_section() -> AnyView {
-    let (report, changing) = (
-        rest::load::<Attention>(Refresh::Seconds(3), || "/api/attention".to_owned()),
-        Operation::default(),
-    );
-    let (known, may_operate) = (
-        memo(move || report.value.get().unwrap_or_default()),
-        has_role(UserRole::Operate),
-    );
-    let control = move |class, method: &'static str, label: fn(&Attention) -> String| {
-        button(
-            class,
-            text(move || text_if(may_operate, label(&known.read()))),
-            move || {
-                changing.start(async move {
-                    rest::send::<IgnoredAny>(method, "/api/sample", None).await?;
-                    report.reload();
-                    Ok(String::new())
-                });
-            },
-        )
-    };
+pub(super) fn attention_section(report: Loaded<Attention>) -> AnyView {
+    let known = memo(move || report.value.get().unwrap_or_default());
     let count = text(move || queues_summary(&known.read()).0);
-    let controls = vec![
-        changing.note(),
-        span("riddle", memo(move || sample_puzzle_text(&known.read()))),
-        control("btn primary", "POST", |known| {
-            text_if(known.is_empty, "Start sample traffic")
-        }),
-        control("word", "POST", |known| {
-            text_if(
-                !known.is_empty && known.can_start_sample,
-                if known.has_sample {
-                    "empty the sample topics and start again"
-                } else {
-                    "start sample traffic"
-                },
-            )
-        }),
-        control("word", "DELETE", |known| {
-            text_if(known.has_sample, "remove the sample traffic")
-        }),
+    let reports = memo(move || {
+        let count = known.read().open_reports;
+        text_if(count > 0, count_with_noun(count, "report waits", "reports wait"))
+    });
+    let chat = vec![
+        paragraph(
+            "to-chat",
+            memo(move || known.read().chat.as_ref().map_or_default(chat_summary)),
+        ),
+        link("to-reports", memo(|| prefixed("/reports")), reports),
     ];
+    let offer = memo(move || {
+        let known = known.read();
+        Offer {
+            can_start: known.can_start_sample_chat,
+            exists: known.has_sample_chat,
+        }
+    });
+    let topic = memo(move || {
+        if known.read().has_sample_chat {
+            SAMPLE_CHAT
+        } else {
+            DEFAULT_CONVO
+        }
+    });
+    // The first screen has no room for the addresses beside more urgent lines.
+    let is_crowded = move || known.with(|known| !known.items.is_empty() || known.chat.is_some());
     view! {
         <div class="to-do">
+            {chat}
             <p class="to-queues" hidden=is_empty(count)>
                 <a href=prefixed("/queues")>{count}</a>
                 <span inner_html=markup_signal(move || queues_summary(&known.read()).1)></span>
             </p>
-            {controls}
+            <div class="welcome" hidden=is_crowded><i>"Wiber is a fault-tolerant messaging system."</i>{addresses(topic)}</div>
+            {sample::controls("/api/sample/chat", offer, report)}
             <div class="alarm" inner_html=markup_signal(move || attention_links(&known.read()))></div>
-            <div hidden=move || !known.with(|known| known.is_empty || known.items.is_empty())>{addresses()}</div>
         </div>
     }
     .into_any()

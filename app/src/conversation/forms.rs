@@ -1,16 +1,71 @@
-//! The forms below a conversation. Both also work without wasm.
+//! The form below a conversation, which also works without wasm, and the step that guards it where real people talk.
 
-use leptos::{html, prelude::*, server_fn::ServerFn};
-
+use leptos::{prelude::*, server_fn::ServerFn};
+use wiber_api::bidi::isolate_bidi;
 use wiber_protocol::chat::conversation::{people_of, side_of};
 
 use super::{Context, field_id};
-use crate::{api::Publish, prefix::prefixed, ui::early_input::EARLY};
-#[cfg(feature = "hydrate")]
-use leptos_router::hooks::{use_location, use_navigate};
+use crate::{
+    api::Publish,
+    prefix::prefixed,
+    reactive::memo,
+    ui::{
+        controls::{button, focus, note, text},
+        early_input::EARLY,
+        parts::text_if,
+    },
+};
+
+/// The message field. Where real people talk, it is locked until the viewer asks for it.
+pub(super) fn composer(context: Context) -> AnyView {
+    let seat = context.options.seat;
+    let whose = seat.map_or_else(
+        || "a person’s".to_owned(),
+        |seat| format!("{}’s", isolate_bidi(&seat.person.read_value())),
+    );
+    let is_guarded = memo(move || context.is_guarded());
+    let is_outsider = move || seat.is_some_and(|seat| seat.is_outsider.get());
+    let label = format!("Write in {whose} name");
+    let form = move || {
+        if is_guarded.get() {
+            untrack(|| guard(context, label.clone()))
+        } else {
+            untrack(|| message_form(context))
+        }
+    };
+    let warning = text(move || {
+        text_if(
+            context.has_users.get() && !is_guarded.get(),
+            format!("You write in {whose} name. Each message gets a line in the audit log."),
+        )
+    });
+    view! { <div class="composer" hidden=is_outsider>{form}{note("in-a-name small", warning)}</div> }
+        .into_any()
+}
+
+fn guard(context: Context, label: String) -> AnyView {
+    let id = field_id("say", context.options.seat);
+    let begin = move || {
+        context.is_writing.set(true);
+        let has_name = !context.sender.read_untracked().trim().is_empty();
+        let field = format!(
+            "#{}",
+            field_id(if has_name { "say" } else { "sender" }, context.options.seat)
+        );
+        request_animation_frame(move || focus(&field));
+    };
+    view! {
+        <p class="only-looking" id=id>
+            <textarea disabled rows="1" aria-label="You only look" placeholder="You only look. Real people read this."></textarea>
+            {button("btn", label, begin)}
+        </p>
+    }
+    .into_any()
+}
 
 /// The form that sends a message.
-pub(super) fn message_form(context: Context) -> AnyView {
+fn message_form(context: Context) -> AnyView {
+    let seat = context.options.seat;
     let submit = move |event: leptos::ev::SubmitEvent| {
         event.prevent_default();
         #[cfg(feature = "hydrate")]
@@ -31,15 +86,19 @@ pub(super) fn message_form(context: Context) -> AnyView {
             None => "Write a message".to_owned(),
         }
     };
-    let is_seated = context.seat.is_some();
-    let is_outsider = move || context.seat.is_some_and(|seat| seat.is_outsider.get());
+    let is_seated = seat.is_some();
+    // The field must stay if a real user's message arrives while the viewer types.
+    let edit = move |event| {
+        context.is_writing.set(true);
+        context.draft.set(event_target_value(&event));
+    };
     view! {
-        <form class="say" method="post" action=prefixed(Publish::url()) hidden=is_outsider on:submit=submit>
-            <input type="hidden" name="in_room" value=context.is_room().to_string() />
+        <form class="say" method="post" action=prefixed(Publish::url()) on:submit=submit>
+            <input type="hidden" name="in_room" value=context.options.is_room.to_string() />
             <input type="hidden" name="convo" value=convo />
             <input type="hidden" name="exact" value="true" />
             <input
-                id=field_id("sender", context.seat)
+                id=field_id("sender", seat)
                 data-early=EARLY.filter(|_| !is_seated)
                 type=if is_seated { "hidden" } else { "text" }
                 aria-label=(!is_seated).then_some("Sender")
@@ -52,7 +111,7 @@ pub(super) fn message_form(context: Context) -> AnyView {
                 on:input=move |event| context.sender.set(event_target_value(&event))
             />
             <textarea
-                id=field_id("say", context.seat)
+                id=field_id("say", seat)
                 data-early=EARLY
                 dir="auto"
                 aria-label="Message"
@@ -66,7 +125,7 @@ pub(super) fn message_form(context: Context) -> AnyView {
                 on:keydown=send_on_enter
                 placeholder=placeholder
                 prop:value=context.draft
-                on:input=move |event| context.draft.set(event_target_value(&event))
+                on:input=edit
             ></textarea>
             <button class="btn">{if is_seated { "Send" } else { "Publish" }}</button>
         </form>
@@ -74,45 +133,4 @@ pub(super) fn message_form(context: Context) -> AnyView {
             {move || context.send_error.get()}
         </p>
     }.into_any()
-}
-
-/// The form that opens another conversation, with or without wasm. It is a plain `<form>` because the router's `Form`
-/// component would add kilobytes to the wasm file.
-pub(super) fn open_conversation_form(context: Context) -> AnyView {
-    let convo = context.convo.get_value();
-    let other = NodeRef::<html::Input>::new();
-    #[cfg(feature = "hydrate")]
-    let (navigate, here) = (use_navigate(), use_location().pathname);
-    let open = move |event: leptos::ev::SubmitEvent| {
-        event.prevent_default();
-        #[cfg(feature = "hydrate")]
-        if let Some(other) = other.get_untracked() {
-            let address = format!(
-                "{}?convo={}&as={}",
-                here.get_untracked(),
-                wiber_api::words::percent_encode(&other.value()),
-                wiber_api::words::percent_encode(&context.sender.read_untracked())
-            );
-            // `address` already contains the gateway's path prefix, so the router must not add the prefix again.
-            navigate(&address, crate::pages::no_scroll_options());
-        }
-    };
-    view! {
-        <form class="other small" method="get" action="" on:submit=open>
-            <label for="other-convo">"other conversation"</label>
-            <input
-                id="other-convo"
-                name="convo"
-                class="m"
-                autocomplete="off"
-                spellcheck="false"
-                required
-                value=convo
-                node_ref=other
-            />
-            <input type="hidden" name="as" value=context.sender.get_untracked() />
-            <button class="word">"open"</button>
-        </form>
-    }
-    .into_any()
 }

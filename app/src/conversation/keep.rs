@@ -1,5 +1,7 @@
-//! Keeps the name, the draft, and unconfirmed and refused messages, in the browser's session storage. When the conversation is opened again or the page is
-//! reloaded, the unconfirmed ones are sent again with the same ids.
+//! Keeps the name, the draft, and unconfirmed and refused messages, in the browser's session storage. After a reload, the
+//! unconfirmed ones are sent again with the same ids, whichever page is open.
+
+use std::cell::RefCell;
 
 use leptos::prelude::*;
 
@@ -10,16 +12,69 @@ use crate::ui::{controls::focus, early_input::take_typed_ahead};
 /// person's name.
 const STORAGE_KEY_PREFIX: &str = "wiber outbox ";
 
+thread_local! {
+    /// The keys of the outboxes whose conversations are on the page. These send their messages themselves.
+    static OPEN_KEYS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
+
+/// An outbox in the session storage.
+pub(crate) struct SavedOutbox {
+    pub key: String,
+    pub topic: String,
+    /// The person whose messenger has the outbox.
+    pub person: Option<String>,
+    pub messages: Vec<UnconfirmedMessage>,
+}
+
+impl SavedOutbox {
+    pub(crate) fn has_pending(&self) -> bool {
+        self.messages.iter().any(|message| message.refusal.is_none())
+    }
+}
+
+pub(crate) fn saved_outboxes() -> Vec<SavedOutbox> {
+    let keys = (0..).map_while(|at| storage()?.key(at).ok()?);
+    let outbox = |key: String| {
+        // A topic's name has no space.
+        let mut names = key
+            .strip_prefix(STORAGE_KEY_PREFIX)?
+            .splitn(2, ' ')
+            .map(str::to_owned);
+        Some(SavedOutbox {
+            topic: names.next()?,
+            person: names.next(),
+            messages: load_unconfirmed(&key),
+            key,
+        })
+    };
+    keys.filter_map(outbox).collect()
+}
+
+pub(crate) fn is_open(key: &str) -> bool {
+    OPEN_KEYS.with_borrow(|keys| keys.iter().any(|open| open == key))
+}
+
+fn mark_open(key: String) {
+    OPEN_KEYS.with_borrow_mut(|keys| keys.push(key.clone()));
+    on_cleanup(move || {
+        OPEN_KEYS.with_borrow_mut(|keys| {
+            if let Some(place) = keys.iter().position(|open| *open == key) {
+                keys.swap_remove(place);
+            }
+        });
+    });
+}
+
 /// Restores the unconfirmed messages from the session storage, and saves them there whenever they change. Returns true
 /// if there are messages to send.
 pub(super) fn persist_outbox(context: Context) -> bool {
     let key = storage_key(context);
     let kept = load_unconfirmed(&key);
     persist_draft(context, format!("draft of {key}"));
-    if context.seat.is_none() {
+    if context.options.seat.is_none() {
         persist_name(context.sender, format!("name in {key}"));
     }
-    warn_before_closing();
+    mark_open(key.clone());
     if !kept.is_empty() {
         context.transcript.update(|transcript| transcript.restore(kept));
     }
@@ -41,18 +96,20 @@ fn persist_name(name: RwSignal<String>, key: String) {
     });
 }
 
-fn persist_draft(Context { draft, seat, .. }: Context, key: String) {
+fn persist_draft(context: Context, key: String) {
+    let draft = context.draft;
     let kept = storage()
         .and_then(|storage| storage.get_item(&key).ok()?)
         .unwrap_or_default();
-    let (id, typed) = (field_id("say", seat), draft.get_untracked());
+    let (id, typed) = (field_id("say", context.options.seat), draft.get_untracked());
     // After a reload, some browsers put the draft into the field themselves.
     let kept = if typed.starts_with(&kept) { "" } else { &kept };
     draft.set([kept, &typed].concat());
     Effect::new(move |_| set_storage_item(&key, &draft.read()));
     // The field is on the page by the next frame.
     request_animation_frame(move || {
-        if let Some(typed) = take_typed_ahead(&id) {
+        // Whoever only looks has typed no message.
+        if let Some(typed) = take_typed_ahead(&id).filter(|_| !untrack(|| context.is_guarded())) {
             draft.try_update(|draft| draft.push_str(&typed));
             focus(&format!("#{id}"));
         }
@@ -61,25 +118,19 @@ fn persist_draft(Context { draft, seat, .. }: Context, key: String) {
 
 /// If any outbox holds a pending message, makes the browser ask for confirmation before the user leaves the page. The outboxes
 /// are in session storage, so closing the tab would lose their messages.
-fn warn_before_closing() {
-    static LISTENING: std::sync::Once = std::sync::Once::new();
-    LISTENING.call_once(|| {
-        window_event_listener_untyped("beforeunload", |event| {
-            let mut keys = (0..).map_while(|at| storage()?.key(at).ok()?);
-            let is_pending = |key: &str| {
-                load_unconfirmed(key)
-                    .iter()
-                    .any(|message| message.refusal.is_none())
-            };
-            if keys.any(|key| key.starts_with(STORAGE_KEY_PREFIX) && is_pending(&key)) {
-                event.prevent_default();
-            }
-        });
+pub(super) fn warn_before_closing() {
+    window_event_listener_untyped("beforeunload", |event| {
+        if saved_outboxes().iter().any(SavedOutbox::has_pending) {
+            event.prevent_default();
+        }
     });
 }
 
 pub(super) fn storage_key(context: Context) -> String {
-    let seat = context.seat.map(|seat| format!(" {}", seat.person.get_value()));
+    let seat = context
+        .options
+        .seat
+        .map(|seat| format!(" {}", seat.person.get_value()));
     format!(
         "{STORAGE_KEY_PREFIX}{}{}",
         context.convo.get_value(),

@@ -12,78 +12,41 @@ use super::{
     Context,
     delivery::{Delivery, OutgoingMessage, OwnDelivery, Receipt, StoredMessage},
     links,
-    marks::Marks,
     state::Line,
 };
 use crate::{
+    markup::{Markup, markup, markup_signal},
     pages,
-    reactive::derived,
+    reactive::{derived, memo},
     ui::{
         clock::Clock,
+        controls::button,
         parts::{link_rel, text_if},
+        sheet::anchor,
     },
 };
 
 /// Maximum number of characters of a message that a conversation shows. A longer message gets a link to its full text.
 const SHOWN_CHARS: usize = 5_000;
 
-/// The delivery progress of a message that this page sends. The page draws the progress as up to three filled arrows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SendProgress {
-    /// Not sent yet.
-    Written,
-    /// Sent, but not yet confirmed by the cluster.
-    Sent,
-    /// Stored on the disks of a majority of nodes.
-    Stored,
-    /// Received back as a record of the topic, so every subscriber of the topic can read it.
-    Delivered,
-    Refused,
-}
-
-impl SendProgress {
-    fn filled_arrows(self) -> u8 {
-        match self {
-            Self::Written | Self::Refused => 0,
-            Self::Sent => 1,
-            Self::Stored => 2,
-            Self::Delivered => 3,
-        }
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Written => "written",
-            Self::Sent => "sent",
-            Self::Stored => "stored",
-            Self::Delivered => "delivered",
-            Self::Refused => "refused",
-        }
-    }
-}
-
-/// The delivery state of a message, as the page shows it.
+/// The delivery state of an outgoing message, as the page shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StatusText {
-    /// The delivery progress; `None` if this page did not send the message.
-    pub step: Option<SendProgress>,
-    pub words: String,
+struct StatusText {
+    /// The value of the line's `data-state`.
+    step: &'static str,
+    words: String,
     /// The reason why the message was refused or is not confirmed yet. Otherwise empty.
-    pub why: String,
-    /// The offset and the Lamport time of the message as text. Empty until they are known.
-    pub place: String,
-    /// Whether the delivery state is drawn in the alarm colour.
-    pub alarm: bool,
+    why: String,
 }
 
-pub fn outgoing_status(outgoing: &OutgoingMessage) -> StatusText {
-    let (step, words, why) = match &outgoing.delivery {
+fn outgoing_status(delivery: &Delivery) -> StatusText {
+    let (step, words, why) = match delivery {
         Delivery::Waiting => (
-            SendProgress::Written,
-            "held until the previous one is stored".to_owned(),
+            "written",
+            "pending: held until the previous one is stored".to_owned(),
             None,
         ),
-        Delivery::Sending => (SendProgress::Sent, "sending".to_owned(), None),
+        Delivery::Sending => ("sent", "pending".to_owned(), None),
         Delivery::Unknown { sent, why } => {
             let times = if *sent == 1 {
                 "sent once".to_owned()
@@ -91,24 +54,18 @@ pub fn outgoing_status(outgoing: &OutgoingMessage) -> StatusText {
                 format!("sent {sent} times with the same id")
             };
             (
-                SendProgress::Sent,
-                format!("not confirmed yet, {times}"),
+                "sent",
+                format!("pending: not confirmed yet, {times}"),
                 Some(attempt_failure(why)),
             )
         }
-        Delivery::Acknowledged(receipt) => (SendProgress::Stored, acknowledged_text(receipt), None),
-        Delivery::Refused { why } => (SendProgress::Refused, "refused".to_owned(), Some(why.clone())),
-    };
-    let place = match &outgoing.delivery {
-        Delivery::Acknowledged(receipt) => position_text(receipt.offset, receipt.logical_time),
-        _ => String::new(),
+        Delivery::Acknowledged(receipt) => ("stored", acknowledged_text(receipt), None),
+        Delivery::Refused { why } => ("refused", "refused".to_owned(), Some(why.clone())),
     };
     StatusText {
-        step: Some(step),
+        step,
         words,
-        alarm: why.is_some(),
         why: why.unwrap_or_default(),
-        place,
     }
 }
 
@@ -131,7 +88,7 @@ fn shown_text(record: &MessageView) -> &str {
 }
 
 /// Shows the text of a record. An empty, binary or long record gets a link to the topic's page.
-fn body(record: &MessageView, text: &str) -> AnyView {
+fn body(record: &MessageView, text: &str) -> Markup {
     let (shown, link) = match (record.binary_bytes, excerpt(text)) {
         (Some(bytes), _) => (
             None,
@@ -147,37 +104,30 @@ fn body(record: &MessageView, text: &str) -> AnyView {
         (None, None) if text.is_empty() => (None, "no text".to_owned()),
         (None, None) => return with_links(text),
     };
-    view! { {shown}<a href=pages::record(&record.topic, record.offset)>{link}</a> }.into_any()
+    markup!(
+        "{}{}",
+        shown.unwrap_or_default(),
+        anchor(&pages::record(&record.topic, record.offset), &link)
+    )
 }
 
-fn with_links(text: &str) -> AnyView {
+fn with_links(text: &str) -> Markup {
     let parts = links::parts(text).into_iter().map(|(part, is_address)| {
-        let part = part.to_owned();
         if is_address {
-            view! { <a class="address" href=part.clone() target="_blank" rel="external noreferrer">{part.clone()}</a> }.into_any()
+            markup!(r#"<a class="address" href="{part}" target="_blank" rel="external noreferrer">{part}</a>"#; part)
         } else {
-            part.into_any()
+            Markup::from_part(&part)
         }
     });
-    parts.collect::<Vec<_>>().into_any()
+    parts.collect()
 }
 
-pub fn stored_status(stored: &StoredMessage) -> StatusText {
-    let words = match &stored.own {
-        None => String::new(),
-        Some(OwnDelivery {
-            receipt: Some(receipt),
-            ..
-        }) => acknowledged_text(receipt),
-        Some(OwnDelivery { sent, .. }) if *sent > 1 => format!("stored once, sent {sent} times"),
-        Some(_) => "stored".to_owned(),
-    };
-    StatusText {
-        step: stored.own.is_some().then_some(SendProgress::Delivered),
-        words,
-        why: String::new(),
-        place: position_text(Some(stored.view.offset), None),
-        alarm: false,
+/// Says how a stored message that this page has sent was delivered.
+fn delivery_words(own: &OwnDelivery) -> String {
+    match &own.receipt {
+        Some(receipt) => acknowledged_text(receipt),
+        None if own.sent > 1 => format!("stored once, sent {} times", own.sent),
+        None => "stored".to_owned(),
     }
 }
 
@@ -198,13 +148,31 @@ fn duration_text(us: u64) -> String {
     format!("{}{NBSP}ms", millis(ms))
 }
 
-fn position_text(offset: Option<u64>, logical_time: Option<u64>) -> String {
-    let parts = [("offset", offset), ("Lamport", logical_time)];
-    let texts: Vec<String> = parts
-        .into_iter()
-        .filter_map(|(name, number)| Some(format!("{name}{NBSP}{}", group_digits(number?))))
-        .collect();
-    texts.join(", ")
+/// Returns the groups of digits with which all Lamport times from `first` to `last` begin.
+pub(super) fn common_head(first: u64, last: u64) -> String {
+    let (mut first, mut last) = (first / 1_000, last / 1_000);
+    while first != last {
+        (first, last) = (first / 1_000, last / 1_000);
+    }
+    text_if(first > 0, format!("{},", group_digits(first)))
+}
+
+/// Shows the offset and the true Lamport time. `head` is faint, because the chat's other messages have it, too.
+fn position(offset: u64, lamport: u64, head: &str) -> Markup {
+    let time = group_digits(lamport);
+    let (head, tail) = time.strip_prefix(head).map_or(("", &*time), |tail| (head, tail));
+    markup!(
+        r#"offset{0}{1} · Lamport{0}<span class="head-digits">{head}</span>{tail}"#,
+        NBSP.to_string(), group_digits(offset); head, tail
+    )
+}
+
+/// What a line needs to know about the other lines.
+#[derive(Clone, Copy)]
+pub(super) struct Neighbours {
+    pub first_unread: Memo<Option<u64>>,
+    /// See [`common_head`].
+    pub lamport_head: Memo<String>,
 }
 
 /// Returns a key that identifies `line` and its content. When the key changes, the page renders the line again.
@@ -222,7 +190,7 @@ pub fn key(line: &Line) -> String {
     }
 }
 
-pub(super) fn line_view(line: Line, context: Context, marks: Marks) -> AnyView {
+pub(super) fn line_view(line: Line, context: Context, neighbours: Neighbours) -> AnyView {
     match line {
         Line::Deleted { from, to } => {
             let range = if from == to {
@@ -232,81 +200,75 @@ pub(super) fn line_view(line: Line, context: Context, marks: Marks) -> AnyView {
             };
             view! { <li class="hole">{format!("Offset {range}: deleted.")}</li> }.into_any()
         }
-        Line::Stored(stored, note) => stored_view(&stored, note, context, marks),
+        Line::Stored(stored, note) => stored_view(&stored, &note, context, neighbours),
         Line::Outgoing(outgoing) => outgoing_view(outgoing, context),
     }
 }
 
-fn stored_view(
-    stored: &StoredMessage,
-    note: String,
-    Context { live, seat, .. }: Context,
-    marks: Marks,
-) -> AnyView {
-    let convo = &stored.view.topic;
-    let status = stored_status(stored);
+fn stored_view(stored: &StoredMessage, note: &str, context: Context, neighbours: Neighbours) -> AnyView {
+    let Context { live, options, .. } = context;
     let view = &stored.view;
-    let sender = split_sender(&view.text, convo, view.sender.as_deref()).0;
-    let message = shown_text(view);
+    let offset = view.offset;
+    let sender = split_sender(&view.text, &view.topic, view.sender.as_deref()).0;
+    let own_seat = (options.seat).filter(|seat| sender == Some(&seat.person.read_value()));
+    let from = match sender {
+        Some(name) if options.tools.is_some() => anchor(&pages::person(name), name),
+        name => Markup::from_part(&name.unwrap_or_default()),
+    };
+    let mut said = body(view, shown_text(view));
+    if !note.is_empty() {
+        said.push(&markup!(r#"<span class="amended">{note}</span>"#; note));
+    }
+    let tools = options.tools.map_or_default(|tools| tools(view));
+    let href = options.has_links.then(|| pages::message(&view.topic, offset));
+    let lamport = view.logical_time;
+    let start = move || {
+        let mut place = position(offset, lamport, &neighbours.lamport_head.read());
+        if let Some(href) = &href {
+            place = markup!(
+                r#"<a href="{href}" rel="{}" title="Follow this message through the cluster">{place}</a>"#,
+                link_rel(href).unwrap_or_default(); href, place
+            );
+        }
+        markup!(
+            r#"<span class="from" dir="auto">{from}</span><span class="text" dir="auto">{said}</span><span class="place">{place}{tools}</span>"#;
+            from, said, place, tools
+        )
+    };
     let at_ms = seconds_to_ms(view.timestamp);
-    let is_from = |name: StoredValue<String>| sender == Some(&name.read_value());
-    let own_seat = seat.filter(|seat| is_from(seat.person));
-    // In the messenger, a message's alignment (left or right) shows which of the two people wrote it.
-    let is_plain = own_seat.is_some() || seat.is_some_and(|seat| !seat.is_room && is_from(seat.other));
-    let (offset, href) = (view.offset, pages::message(convo, view.offset));
-    let rel = link_rel(&href);
-    let (lamport, words) = (view.logical_time, text_if(seat.is_none(), status.words));
-    let before = text_if(seat.is_none(), status.place + ", ");
-    let place = derived(move || format!("{before}Lamport{NBSP}{}", marks.numbering.read().text(lamport)));
-    let about = format!(
-        "Follow this message through the cluster. Its Lamport time is {}. That time orders events, and is no position in the log. It jumps when a node restarts.",
-        group_digits(lamport)
-    );
-    let begins_unread = derived(move || marks.first_unread.get() == Some(offset));
-    let receipt = own_seat.map(|seat| {
-        let word = derived(move || {
-            if seat.read_by_other.get() >= offset {
-                "read"
-            } else {
-                "stored"
-            }
-        });
-        view! { <span class=word>{word}</span> }.into_any()
-    });
-    let delete = seat.and_then(|seat| Some(seat.delete_button?(convo, offset)));
-    let note = (!note.is_empty()).then(|| view! { <span class="amended">{note}</span> }.into_any());
-    let moment = move || {
-        Clock {
+    let delivery = (stored.own.as_ref().map(delivery_words)).or(own_seat.map(|_| "stored".to_owned()));
+    let how = memo(move || {
+        let clock = Clock {
             now_ms: live.last_frame_at_untracked(),
             offset_min: live.utc_offset_min(),
+        };
+        let mut how = Markup::default();
+        if options.has_links {
+            how = markup!(
+                r#"<time title="{}">{}</time> "#,
+                live.time_of_day(at_ms),
+                clock.format_time(at_ms)
+            );
         }
-        .format_time(at_ms)
-    };
+        if own_seat.is_some_and(|seat| seat.read_by_other.get() >= offset) {
+            how.push(&markup!(r#"<span class="read">read</span>"#));
+        } else if let Some(delivery) = &delivery {
+            how.push(delivery);
+        }
+        how
+    });
     view! {
         <li
             class="message"
             class:own=stored.own.is_some() || own_seat.is_some()
-            class:first-unread=begins_unread
+            class:first-unread=derived(move || neighbours.first_unread.get() == Some(offset))
             data-message-id=view.message_id.clone()
-            data-offset=view.offset
+            data-offset=offset
             data-lamport=view.logical_time
             data-state=if stored.own.is_some() { "delivered" } else { "stored" }
         >
-            <span class="from" dir="auto" class:vh=is_plain>{sender.unwrap_or_default().to_owned()}</span>
-            <span class="text" dir="auto">{body(view, message)}{note}</span>
-            <span class="state">
-                {status.step.filter(|_| seat.is_none()).map(progress_arrows)}
-                <a class="place" title=about href=href rel=rel>{place}</a>
-                {delete}
-                <span class="how">
-                    <time class="m" title=move || live.time_of_day(at_ms)>
-                        {moment}
-                    </time>
-                    {receipt}
-                    {(!words.is_empty())
-                        .then(|| view! { <span title="On the disks of a majority. The time runs from this page’s first attempt to the answer.">{words}</span> })}
-                </span>
-            </span>
+            <span class="cells-of-line" inner_html=markup_signal(start)></span>
+            <span class="how" inner_html=markup_signal(move || how.get())></span>
         </li>
     }
     .into_any()
@@ -317,62 +279,40 @@ fn outgoing_view(
     Context {
         transcript,
         draft,
-        seat,
+        is_writing,
         ..
     }: Context,
 ) -> AnyView {
-    let status = outgoing_status(&outgoing);
-    let step = status.step.map_or("", SendProgress::name);
+    let status = outgoing_status(&outgoing.delivery);
+    let has_failed = !status.why.is_empty();
     let is_refused = matches!(outgoing.delivery, Delivery::Refused { .. });
-    let pending = (seat.is_some() && !outgoing.delivery.is_final()).then_some("pending: ");
     let id = outgoing.message_id.clone();
     // Moves a refused message into the input field, below what the user has written there.
-    let take_back = move |_| {
+    let take_back = move || {
         if let Some(text) = transcript
             .try_update(|transcript| transcript.dismiss(&id))
             .flatten()
         {
+            is_writing.set(true);
             draft
                 .update(|draft| *draft = [draft.as_str(), &text_if(!draft.is_empty(), "\n"), &text].concat());
         }
     };
+    let cells = markup!(
+        r#"<span class="from" dir="auto">{}</span><span class="text" dir="auto">{}</span>"#,
+        outgoing.sender,
+        excerpt(&outgoing.text).unwrap_or(outgoing.text)
+    );
     view! {
-        <li class="message own" data-message-id=outgoing.message_id data-state=step>
-            <span class="from" dir="auto" class:vh=seat.is_some()>{outgoing.sender}</span>
-            <span class="text" dir="auto">{excerpt(&outgoing.text).unwrap_or(outgoing.text)}</span>
-            <span class="state" class:alarm=status.alarm>
-                {status.step.map(progress_arrows)}
-                {(!status.place.is_empty()).then(|| view! { <span class="place">{status.place}</span> })}
-                <span class="how">{pending}{status.words}</span>
-                {(!status.why.is_empty())
-                    .then(|| view! { <span class="why" title=status.why.clone()>{status.why.clone()}</span> })}
-                {is_refused
-                    .then(|| {
-                        view! {
-                            <button type="button" class="word" on:click=take_back>
-                                "edit"
-                            </button>
-                        }
-                    })}
+        <li class="message own" data-message-id=outgoing.message_id data-state=status.step>
+            <span class="cells-of-line" inner_html=markup_signal(move || cells.clone())></span>
+            <span class="progress" class:alarm=has_failed>
+                {status.words}{if has_failed { ". " } else { "" }}<span class="why">{status.why}</span>
+                {is_refused.then(|| button("word", "edit", take_back))}
             </span>
         </li>
     }
     .into_any()
-}
-
-/// Draws the delivery progress as three arrows. The text beside them gives the same information.
-fn progress_arrows(step: SendProgress) -> impl IntoView {
-    let filled = step.filled_arrows();
-    let path = |from: u8, to: u8| {
-        let arrows = (from..to).map(|place| format!("M{} 1h3l4 4l-4 4h-3l4-4z", 1 + place * 9));
-        arrows.collect::<Vec<_>>().concat()
-    };
-    view! {
-        <svg class=format!("steps {}", step.name()) viewBox="0 0 27 10" width="27" height="10" aria-hidden="true">
-            <path class="done" d=path(0, filled) />
-            <path class="open" d=path(filled, 3) />
-        </svg>
-    }
 }
 
 #[expect(
@@ -386,56 +326,48 @@ fn seconds_to_ms(seconds: f64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::conversation::state::Transcript;
-
-    fn status_for_delivery(delivery: Delivery) -> StatusText {
-        let mut transcript = Transcript::default();
-        transcript.queue("m1".into(), "alice", "hello").unwrap();
-        let Some(Line::Outgoing(mut outgoing)) = transcript.lines().pop() else {
-            panic!("the message is not in the outbox")
-        };
-        outgoing.delivery = delivery;
-        outgoing_status(&outgoing)
-    }
 
     #[test]
     fn an_unconfirmed_message_is_never_called_not_published() {
         let why = "Not published: no leader is known.".into();
         assert_eq!(
-            status_for_delivery(Delivery::Unknown { sent: 2, why }).why,
+            outgoing_status(&Delivery::Unknown { sent: 2, why }).why,
             "Last attempt: no leader is known."
         );
     }
 
     #[test]
-    fn every_delivery_state_has_a_description_and_a_step() {
-        assert_eq!(status_for_delivery(Delivery::Sending).words, "sending");
-        let unknown = status_for_delivery(Delivery::Unknown {
-            sent: 3,
-            why: "No answer.".into(),
-        });
-        assert_eq!(unknown.words, "not confirmed yet, sent 3 times with the same id");
-        assert_eq!(unknown.why, "No answer.");
-        assert!(unknown.alarm);
+    fn every_delivery_state_has_its_words() {
+        let words = |delivery| outgoing_status(&delivery).words;
+        let why = "No answer.".to_owned();
+        assert_eq!(
+            words(Delivery::Unknown { sent: 3, why }),
+            "pending: not confirmed yet, sent 3 times with the same id"
+        );
         let receipt = Receipt {
-            offset: Some(1_204),
-            logical_time: Some(98),
-            duplicate: false,
             took_us: 2_310,
+            ..Receipt::default()
         };
-        let stored = status_for_delivery(Delivery::Acknowledged(receipt.clone()));
-        assert_eq!(stored.words, "stored after 2.3\u{a0}ms");
-        assert_eq!(stored.place, "offset\u{a0}1,204, Lamport\u{a0}98");
-        let again = status_for_delivery(Delivery::Acknowledged(Receipt {
+        assert_eq!(
+            words(Delivery::Acknowledged(receipt.clone())),
+            "stored after 2.3\u{a0}ms"
+        );
+        let repeat = Receipt {
             duplicate: true,
             ..receipt
-        }));
-        assert_eq!(again.words, "duplicate: stored once, by an earlier attempt");
-        let refused = status_for_delivery(Delivery::Refused { why: "no".into() });
+        };
         assert_eq!(
-            (refused.step, refused.why.as_str()),
-            (Some(SendProgress::Refused), "no")
+            words(Delivery::Acknowledged(repeat)),
+            "duplicate: stored once, by an earlier attempt"
         );
+    }
+
+    #[test]
+    fn a_line_shows_the_whole_lamport_time_and_no_digit_that_differs_is_faint() {
+        let head = common_head(16_777_632, 16_778_075);
+        assert!(position(2, 16_778_075, &head).ends_with(r#"<span class="head-digits">16,</span>778,075"#));
+        assert_eq!(common_head(16_778_075, 16_778_632), "16,778,");
+        assert_eq!(common_head(1_632, 1_001_632), "");
     }
 
     #[test]

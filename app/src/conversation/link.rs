@@ -10,6 +10,7 @@ use gloo_timers::future::TimeoutFuture;
 use leptos::{prelude::*, task::spawn_local};
 use serde::{Deserialize, de::Error as _};
 use wiber_api::{service::MessageView, words::percent_encode};
+use wiber_protocol::chat::conversation::people_of;
 
 use super::{
     Context,
@@ -227,6 +228,10 @@ fn handle_frame(frame: TopicFrame, context: Context, origin: Origin) -> serde_js
 /// Moves the text of the input field to the outbox and starts sending.
 pub(super) fn send_draft(context: Context) {
     let (sender, text) = (context.sender.get_untracked(), context.draft.get_untracked());
+    if context.has_users.get_untracked() && sender.trim().is_empty() {
+        let reason = "Real people read this. Type the name in which you write into the first field.";
+        return context.send_error.set(Some(reason.to_owned()));
+    }
     let queued = context
         .transcript
         .try_update(|transcript| transcript.queue(new_message_id(), &sender, &text));
@@ -263,7 +268,7 @@ fn send_all(context: Context) {
     let key = keep::storage_key(context);
     let to = Destination {
         convo: context.convo.get_value(),
-        is_room: context.is_room(),
+        is_room: context.options.is_room,
     };
     spawn_local(async move {
         let mut backoff = Backoff::default();
@@ -289,26 +294,52 @@ fn send_all(context: Context) {
     });
 }
 
-/// Continues to send a conversation's saved outbox after the user has left the conversation. A refused message stays in
-/// the outbox, so that the user sees it and the reason for the refusal after coming back.
+/// Sends what an earlier page of this tab has left in its outboxes. Call it once, when the page starts.
+pub fn resume_outboxes() {
+    /// A conversation that is on the page takes its own outbox within this time.
+    const DELAY_MS: u32 = 500;
+    keep::warn_before_closing();
+    for outbox in keep::saved_outboxes() {
+        let to = Destination {
+            is_room: outbox.person.is_some() && people_of(&outbox.topic).is_none(),
+            convo: outbox.topic,
+        };
+        spawn_local(async move {
+            TimeoutFuture::new(DELAY_MS).await;
+            send_saved_outbox(&outbox.key, &to).await;
+        });
+    }
+}
+
+/// Sends a saved outbox while its conversation is not on the page. A refused message stays in the outbox, so that the user
+/// sees it and the reason for the refusal after coming back.
 async fn send_saved_outbox(key: &str, to: &Destination) {
-    let mut stored = String::new();
+    let mut answered = String::new();
     let mut backoff = Backoff::default();
-    while let Some(next) = keep::load_unconfirmed(key)
-        .into_iter()
-        .find(|next| next.refusal.is_none())
-        .filter(|next| next.message_id != stored)
+    while !keep::is_open(key)
+        && let Some(next) = keep::load_unconfirmed(key)
+            .into_iter()
+            .find(|next| next.refusal.is_none())
+            .filter(|next| next.message_id != answered)
     {
-        match try_publish(to, &next.message_id, next.sender, next.text, next.seen).await {
-            Ok(_) => {
-                let mut left = keep::load_unconfirmed(key);
-                left.retain(|message| message.message_id != next.message_id);
-                keep::save(key, &left);
-                stored = next.message_id;
+        let refusal = match try_publish(to, &next.message_id, next.sender, next.text, next.seen).await {
+            Ok(_) => None,
+            Err(error) if error.is_refusal() => Some(error.detail),
+            Err(_) => {
+                TimeoutFuture::new(backoff.wait_ms(js_sys::Math::random())).await;
+                continue;
             }
-            Err(error) if error.is_refusal() => return,
-            Err(_) => TimeoutFuture::new(backoff.wait_ms(js_sys::Math::random())).await,
-        }
+        };
+        let mut left = keep::load_unconfirmed(key);
+        left.retain_mut(|message| {
+            if message.message_id != next.message_id {
+                return true;
+            }
+            message.refusal.clone_from(&refusal);
+            refusal.is_some()
+        });
+        keep::save(key, &left);
+        answered = next.message_id;
     }
 }
 

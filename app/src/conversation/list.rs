@@ -2,14 +2,18 @@
 //! the top.
 
 use leptos::{html, prelude::*, task::spawn_local};
-use wiber_api::{service::HistoryPage, words::percent_encode};
+use wiber_api::{
+    service::{HistoryPage, MessageView},
+    words::percent_encode,
+};
+use wiber_protocol::chat::conversation::split_sender;
 
 use super::{
     Context, line,
-    marks::Marks,
     state::{Line, Transcript},
 };
 use crate::{
+    reactive::memo,
     rest,
     ui::{
         controls::{button, note, text},
@@ -25,7 +29,15 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
     let lines = pausable_memo(context.live, move || transcript.with(Transcript::lines));
     let (list, is_at_end) = (NodeRef::<html::Div>::new(), RwSignal::new(true));
     follow_newest(context, list, lines, is_at_end);
-    let marks = Marks::new(context);
+    let neighbours = line::Neighbours {
+        first_unread: memo(move || first_unread(context)),
+        lamport_head: memo(move || {
+            let transcript = transcript.read();
+            let mut times = transcript.stored().map(|view| view.logical_time);
+            let first = times.next().unwrap_or(0);
+            line::common_head(first, times.last().unwrap_or(first))
+        }),
+    };
     let earlier = EarlierMessages {
         context,
         list,
@@ -68,7 +80,7 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
         let is_behind = |seat: super::MessengerContext| {
             !is_at_end.get() && seat.seen.get() < transcript.read().newest_message_offset()
         };
-        crate::ui::parts::text_if(context.seat.is_some_and(is_behind), "new messages below")
+        crate::ui::parts::text_if(context.options.seat.is_some_and(is_behind), "new messages below")
     });
     view! {
         {note("nothing", nothing)}
@@ -76,12 +88,26 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
             {button("word earlier", more, move || earlier.load())}
             {note("alarm small", earlier.error.into())}
             <ol>
-                <For each=move || lines.get() key=line::key let:each>{line::line_view(each, context, marks)}</For>
+                <For each=move || lines.get() key=line::key let:each>{line::line_view(each, context, neighbours)}</For>
             </ol>
         </div>
         {button("word unseen", unseen, move || is_at_end.set(true))}
     }
     .into_any()
+}
+
+/// Returns the offset of the first message that was unread when the conversation was opened.
+fn first_unread(context: Context) -> Option<u64> {
+    let seat = context.options.seat?;
+    let read = seat.unread_after.get()?;
+    let person = seat.person.read_value();
+    let is_own =
+        |view: &MessageView| split_sender(&view.text, &view.topic, view.sender.as_deref()).0 == Some(&person);
+    let transcript = context.transcript.read();
+    let mut later = transcript
+        .stored()
+        .filter(|view| view.offset > read && !view.quiet);
+    Some(later.find(|view| !is_own(view))?.offset)
 }
 
 /// Scrolls to the end when a line is added, if the list was already at its end or the user has just sent a message.
@@ -110,7 +136,7 @@ fn follow_newest(
                 Line::Stored(newest, _) => Some(newest.view.offset),
                 _ => None,
             });
-            let seat = context.seat.filter(|_| !context.live.hidden());
+            let seat = context.options.seat.filter(|_| !context.live.hidden());
             // Scroll in the next animation frame, because the new lines are not on the page until then.
             request_animation_frame(move || {
                 list.set_scroll_top(list.scroll_height());

@@ -1,4 +1,4 @@
-//! Gives the tour and the figure access to the conversation on the Cluster page.
+//! Gives the figure access to the conversation on the Cluster page.
 
 use leptos::prelude::*;
 
@@ -20,13 +20,6 @@ impl OpenConversation {
         self.0.get()?.convo.try_get_value()
     }
 
-    /// Returns two facts about the messages that this page sent: the offset of the newest stored message, and whether
-    /// any message is still unconfirmed.
-    pub fn sent_messages_state(self) -> Option<(Option<u64>, bool)> {
-        let transcript = self.0.get()?.transcript;
-        transcript.try_with(|transcript| (transcript.newest_own_offset(), transcript.has_unsent()))
-    }
-
     /// Returns the message `id` of `topic`, if the page shows it.
     pub fn message(self, topic: &str, id: &str) -> Option<KnownMessage> {
         let transcript = self
@@ -43,16 +36,5 @@ impl OpenConversation {
         let name = context.sender.try_get()?;
         (context.transcript)
             .try_with(|transcript| transcript.message(transcript.current_own_id(name.trim())?))?
-    }
-
-    /// Puts `text` into the message box, unless the user has written something there.
-    pub fn prefill_draft(self, text: &str) {
-        if let Some(context) = self.0.get_untracked() {
-            context.draft.update(|draft| {
-                if draft.trim().is_empty() {
-                    text.clone_into(draft);
-                }
-            });
-        }
     }
 }

@@ -403,19 +403,6 @@ impl Transcript {
         }
     }
 
-    /// Returns the offset of the newest acknowledged message that this page sent.
-    pub fn newest_own_offset(&self) -> Option<u64> {
-        let acknowledged = self
-            .outbox
-            .iter()
-            .filter_map(|outgoing| match &outgoing.delivery {
-                Delivery::Acknowledged(receipt) => receipt.offset,
-                _ => None,
-            });
-        let own = self.stored.iter().filter(|stored| stored.own.is_some());
-        own.map(|stored| stored.view.offset).chain(acknowledged).max()
-    }
-
     /// After a reload, the page knows its stored messages only by the sender's `name`.
     pub(super) fn current_own_id(&self, name: &str) -> Option<&str> {
         let is_own = |StoredMessage { view, own }: &&StoredMessage| {

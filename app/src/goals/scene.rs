@@ -12,8 +12,9 @@ use wiber_api::{
     words::percent_encode,
 };
 
-use super::{catalog, figures, offer, texts};
+use super::{figures, offer, texts};
 use crate::{
+    catalog,
     cluster::{facts::ClusterSignals, overview::titled_stage},
     live::use_live,
     markup::markup,

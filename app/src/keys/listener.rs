@@ -1,16 +1,12 @@
 //! Performs the keyboard shortcuts in the browser, and remembers whether they are switched off.
 
-use gloo_timers::future::TimeoutFuture;
-use leptos::{ev, html::Dialog, leptos_dom::helpers::window_event_listener, prelude::*, task::spawn_local};
+use leptos::{ev, html::Dialog, leptos_dom::helpers::window_event_listener, prelude::*};
 use leptos_router::hooks::use_navigate;
 use wasm_bindgen::JsCast;
 use web_sys::{HtmlElement, KeyboardEvent};
 
 use super::{KeyAction, Keys, PUBLISH_BOX, show};
-use crate::{
-    live::{Connection, use_live},
-    ui::early_input::TYPED_AHEAD,
-};
+use crate::{live::use_live, ui::early_input::TYPED_AHEAD};
 
 /// The key in the browser's local storage. Its value is `on` or `off`.
 const STORAGE_KEY: &str = "shortcuts";
@@ -57,12 +53,10 @@ pub(super) fn listen(dialog: NodeRef<Dialog>, enabled: RwSignal<bool>) {
         event.prevent_default();
         match action {
             KeyAction::Go(href) => go(href),
-            KeyAction::Pause if live.connection() == Connection::Recorded => {
-                find(".deck .play", 0).inspect(HtmlElement::click);
-            }
+            KeyAction::Pause if let Some(play) = find(".past .play", 0) => play.click(),
             KeyAction::Pause => live.set_paused(!live.paused_untracked()),
             KeyAction::ListKeys => show(dialog),
-            KeyAction::SelectNode(row) => _ = focus(".node a.name", row),
+            KeyAction::SelectNode(row) => _ = focus(".node .name", row),
             KeyAction::MoveInEvents(by) => move_in_events(by),
             KeyAction::Control(name) => {
                 // Require Shift and ignore key repeats, so that Caps Lock or a held-down key cannot end a node's
@@ -74,12 +68,8 @@ pub(super) fn listen(dialog: NodeRef<Dialog>, enabled: RwSignal<bool>) {
                     button.click();
                 }
             }
-            KeyAction::Publish => {
-                if !focus(PUBLISH_BOX, 0) {
-                    go("/");
-                    spawn_local(focus_publish_when_rendered());
-                }
-            }
+            // The key opens no other page, or the rest of a word that was typed there would become a message.
+            KeyAction::Publish => _ = focus(PUBLISH_BOX, 0),
         }
     });
     on_cleanup(move || handle.remove());
@@ -121,25 +111,21 @@ fn type_into_messenger(event: &KeyboardEvent) -> Option<()> {
         // The browser puts the character into the field that has the focus after this event.
         return field.dyn_into::<HtmlElement>().ok()?.focus().ok();
     }
-    conversation.query_selector(".loading, .say").ok()??;
+    conversation
+        .query_selector(".loading, .say, .only-looking")
+        .ok()??;
     event.prevent_default();
+    // Whoever only looks writes no message, and means no shortcut either.
+    if let Ok(Some(_)) = conversation.query_selector(".only-looking") {
+        return Some(());
+    }
     conversation
         .set_attribute(TYPED_AHEAD, &(typed.unwrap_or_default() + &key))
         .ok()
 }
 
-/// Moves the focus to the message box as soon as the page with the box is rendered. Gives up after a second.
-async fn focus_publish_when_rendered() {
-    for _ in 0..20 {
-        TimeoutFuture::new(50).await;
-        if focus(PUBLISH_BOX, 0) {
-            return;
-        }
-    }
-}
-
 fn move_in_events(by: i32) {
-    const EVENT_SELECTOR: &str = ".happened a.when";
+    const EVENT_SELECTOR: &str = ".happened .when";
     let mut links = (0..u32::MAX).map_while(|place| Some((place, find(EVENT_SELECTOR, place)?)));
     let focused = links.find(|(_, link)| link.matches(":focus") == Ok(true));
     focus(

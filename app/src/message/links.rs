@@ -1,12 +1,8 @@
 //! The navigation that the pages about a message and about an election share.
 
 use leptos::prelude::*;
-use leptos_router::{
-    NavigateOptions,
-    hooks::{use_location, use_navigate},
-};
 
-use crate::{pages::no_scroll_options, past::event_link, prefix::prefixed, reactive::derived};
+use crate::{past::event_link, prefix::prefixed, reactive::derived};
 
 /// The address and the text of a link.
 pub(crate) type Link = Option<(String, String)>;
@@ -23,19 +19,4 @@ pub(crate) fn link(class: &'static str, target: Signal<Link>) -> AnyView {
 pub(crate) fn timeline_link(at_us: Option<i64>) -> (String, String) {
     let href = at_us.map_or_else(|| prefixed("/timeline"), |us| event_link(us / 1_000));
     (href, "On the timeline".to_owned())
-}
-
-/// Returns a function that replaces the query of the page's address. It does nothing once the user has left the page.
-pub(crate) fn use_replace_query() -> Callback<String> {
-    let (navigate, path) = (use_navigate(), use_location().pathname);
-    let own = path.get_untracked();
-    Callback::new(move |query: String| {
-        if path.get_untracked() == own {
-            let options = NavigateOptions {
-                replace: true,
-                ..no_scroll_options()
-            };
-            untrack(|| navigate(&format!("{own}?{query}"), options));
-        }
-    })
 }

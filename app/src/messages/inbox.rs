@@ -10,6 +10,7 @@ use super::{
     name_form::{focus_soon, name_form},
     rooms::{all_rooms, participant_count},
     thread::error_view,
+    unsent::unsent,
 };
 use crate::{
     live::use_live,
@@ -54,7 +55,7 @@ pub(super) fn inbox(side: PersonParams, person: String) -> AnyView {
         }),
         memo(move || {
             if shows_rooms.get() {
-                "show your own list"
+                "show this person’s list"
             } else {
                 "show all rooms"
             }
@@ -64,10 +65,11 @@ pub(super) fn inbox(side: PersonParams, person: String) -> AnyView {
     view! {
         <div class="inbox">
             <div class="title">
-                <h2><i>"You are "</i><bdi>{name}</bdi></h2>
+                <h2><bdi>{name}</bdi><i>"’s conversations"</i></h2>
                 {link("word end", leave, memo(|| "change".to_owned()))}
             </div>
             {name_form(side, "with", "Write to", "Open")}
+            {unsent(side)}
             {pages}
             {switch}
         </div>

@@ -7,11 +7,14 @@ use wiber_protocol::chat::rooms::{Participant, ParticipantPage, RightSet, RoomPa
 use super::address::PersonParams;
 use crate::{
     markup::{Markup, markup, markup_signal},
+    moderation::Action,
+    pages,
     reactive::{derived, each_name, memo},
     rest::{Refresh, load},
     ui::{
         controls::{note, text},
         parts::{block, link, link_rel, text_if},
+        sheet::anchor,
     },
 };
 
@@ -86,20 +89,22 @@ pub(super) fn participants(room: &str) -> AnyView {
         Some(error) => error.detail,
         None => page.read(|page| participant_count(page.count)),
     });
-    let list = memo(move || page.read(participant_list));
+    let room = room.to_owned();
+    let list = memo(move || page.read(|page| participant_list(&room, page)));
     view! { <details class="participants small"><summary>{summary}</summary>{block("", list)}</details> }
         .into_any()
 }
 
-fn participant_list(page: &ParticipantPage) -> Markup {
-    let mut items: Markup = page.participants.iter().map(participant_item).collect();
+fn participant_list(room: &str, page: &ParticipantPage) -> Markup {
+    let participants = page.participants.iter();
+    let mut items: Markup = participants.map(|each| participant_item(room, each)).collect();
     if let rest @ 1.. = page.count.saturating_sub(page.participants.len() as u64) {
         items.push(&markup!("<li><i>and {} more</i></li>", group_digits(rest)));
     }
     markup!("<ul aria-label=Participants tabindex=0>{items}</ul>"; items)
 }
 
-fn participant_item(participant: &Participant) -> Markup {
+fn participant_item(room: &str, participant: &Participant) -> Markup {
     let facts = [
         text_if(participant.present == Some(true), "present, "),
         text_if(
@@ -109,8 +114,9 @@ fn participant_item(participant: &Participant) -> Markup {
         format!("read up to offset {}", group_digits(participant.read)),
     ];
     markup!(
-        "<li><bdi>{}</bdi> <i>{}</i></li>",
-        participant.user,
-        facts.concat()
+        "<li>{} <i>{}</i> {}</li>",
+        anchor(&pages::person(&participant.user), &participant.user),
+        facts.concat(),
+        Action::kick(&participant.user, room).button("kick")
     )
 }

@@ -2,18 +2,19 @@
 //! are those of an application's users.
 
 use leptos::{prelude::*, task::spawn_local};
-use wiber_api::{role::UserRole, words::percent_encode};
+use wiber_api::words::percent_encode;
 use wiber_protocol::{
     chat::conversation::{people_of, side_of, sorted_topic},
     line::LineError,
 };
 
-use super::{address::PersonParams, delete_button::delete_button, feed::feed, rooms::participants};
+use super::{address::PersonParams, feed::feed, rooms::participants};
 use crate::{
-    conversation::{MessengerContext, OneConversation, mark_read},
+    conversation::{ChatOptions, MessengerContext, OneConversation, mark_read},
+    moderation::line_tools,
     reactive::{each_name, memo},
     reconnect::retry_pause,
-    role::{ServesUsers, has_role},
+    role::ServesUsers,
     ui::{
         controls::{button, note, text},
         parts::{link, text_if},
@@ -73,7 +74,6 @@ fn open_thread(side: PersonParams, person: String, topic: String) -> AnyView {
         number: side.number,
         person: StoredValue::new(person),
         other: StoredValue::new(other),
-        is_room,
         is_outsider: memo(move || {
             is_room
                 && page
@@ -81,11 +81,10 @@ fn open_thread(side: PersonParams, person: String, topic: String) -> AnyView {
                     .as_ref()
                     .is_some_and(|page| page.conversations.is_empty())
         }),
-        delete_button: has_role(UserRole::Operate).then_some(delete_button),
         read_by_other: memo(move || listed.read().read_by_other),
         seen: RwSignal::new(0),
         unread_after: RwSignal::new(None),
-        has_users: RwSignal::new(use_context().is_some_and(|ServesUsers(serves)| serves)),
+        has_users: RwSignal::new(is_room || use_context().is_some_and(|ServesUsers(serves)| serves)),
         sorted_href: memo(move || side.with_params(&[("topic", sorted.as_deref())]).href()),
     };
     let participants = is_room.then(|| participants(&topic));
@@ -125,7 +124,14 @@ fn open_thread(side: PersonParams, person: String, topic: String) -> AnyView {
         participants.into_any(),
         note("alarm small", failure.into()),
     ];
-    view! { <OneConversation convo seat />{notes} }.into_any()
+    let options = ChatOptions {
+        seat: Some(seat),
+        is_room,
+        may_be_room: None,
+        has_links: true,
+        tools: Some(line_tools),
+    };
+    view! { <OneConversation convo options />{notes} }.into_any()
 }
 
 /// Marks the seen messages as read. Sends one request at a time, and retries until the request succeeds or is refused.

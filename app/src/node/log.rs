@@ -68,10 +68,9 @@ pub(super) fn log_beside(page: Page, above: AnyView, below: AnyView) -> AnyView 
         let node = node.read();
         let status = node.status.as_ref().filter(|_| node.standing.takes_part())?;
         page.facts
-            .axis
+            .reference
             .read()
             .as_ref()?
-            .reference
             .entries_to_be_replaced(status)
     });
     let rows = memo(move || {

@@ -13,7 +13,7 @@ use crate::{
         stage::{RowParts, stage},
     },
     markup::markup,
-    message::links::use_replace_query,
+    pages::use_replace_query,
     reactive::{derived, memo},
     ui::controls::text,
 };

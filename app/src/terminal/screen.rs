@@ -21,7 +21,8 @@ use crate::{
 #[cfg(feature = "hydrate")]
 use super::draw::{copy, on_scroll};
 
-pub(super) fn terminal(id: &str, settings: Settings, facts: ClusterSignals) -> AnyView {
+/// Without `facts`, the terminal has only its node's name and its lines.
+pub(super) fn terminal(id: &str, settings: Settings, facts: Option<ClusterSignals>) -> AnyView {
     let screen = Screen {
         id: StoredValue::new(id.to_owned()),
         live: use_live(),
@@ -60,10 +61,17 @@ pub(super) fn terminal(id: &str, settings: Settings, facts: ClusterSignals) -> A
         }
         _ => String::new(),
     });
+    let head = match facts {
+        Some(facts) => vec![
+            named_badge(id.to_owned(), facts, "Kill or restart"),
+            header(screen, counts),
+        ]
+        .into_any(),
+        None => view! { <b>{id.to_owned()}</b> }.into_any(),
+    };
     view! {
         <article class="tty" class:enlarged=memo(move || screen.is_full()) data-node=id.to_owned() data-link=derived(move || screen.link.get().state())>
-            {named_badge(id.to_owned(), facts, "Kill or restart")}
-            {header(screen, counts)}
+            {head}
             // Without `aria-live="off"`, a screen reader would announce every new line.
             <div class="screen" class:follows=memo(move || screen.is_following()) role="log" aria-live="off" aria-label=format!("Console of {id}") tabindex="0" node_ref=screen.view on:scroll=move |_| on_scroll(screen)>
                 <div class="lines" node_ref=screen.blocks></div>

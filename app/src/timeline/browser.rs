@@ -162,7 +162,7 @@ fn observe_size_and_visibility(state: State, frame: &Element, is_on_screen: RwSi
         return;
     };
     resized.observe(frame);
-    if state.docked {
+    if state.is_small {
         crossed.observe(frame);
     }
     let observers = StoredValue::new_local((resized, crossed));

@@ -87,7 +87,7 @@ pub fn control_bars(state: State) -> AnyView {
         )
     });
     let (axes, layers) = (group("axis", axes.into()), group("show", layers.into()));
-    if state.docked {
+    if state.is_small {
         return bar(vec![pause(state), axes, layers]);
     }
     vec![

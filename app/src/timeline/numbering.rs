@@ -27,12 +27,7 @@ impl Numbering {
     /// Chooses what to subtract from the Lamport times `times` to keep the shown numbers small. `times` must be in
     /// rising order.
     pub fn from_times(times: impl IntoIterator<Item = u64>) -> Self {
-        Self::with_jumps_from(JUMP_TICKS.unsigned_abs(), times)
-    }
-
-    /// Like [`Self::from_times`], and begins a new base after each step of at least `jump`. A time that does not rise is
-    /// left out.
-    pub fn with_jumps_from(jump: u64, times: impl IntoIterator<Item = u64>) -> Self {
+        let jump = JUMP_TICKS.unsigned_abs();
         let (mut bases, mut previous) = (Vec::<Base>::new(), 0);
         for first in times {
             let Some(step) = first.checked_sub(previous) else {

@@ -30,7 +30,7 @@ const SERVER_RENDERED_WIDTH_PX: i64 = 1_260;
 #[derive(Clone, Copy)]
 pub struct State {
     live: StoredValue<Live>,
-    pub docked: bool,
+    pub is_small: bool,
     pub is_recorded: bool,
     pub address: RwSignal<Address>,
     /// A throttled copy of `address`, used for the URL and for the request to the gateway. It lags behind `address`
@@ -61,14 +61,14 @@ struct Pause {
 }
 
 impl State {
-    pub fn new(docked: bool, first: Address) -> Self {
+    pub fn new(is_small: bool, first: Address) -> Self {
         let live = use_live();
         let (address, settled) = (RwSignal::new(first.clone()), RwSignal::new(first));
         let pause = RwSignal::new(Pause::default());
         let needed = move || Some(request(&settled.read())).filter(|path| *path != pause.read().request);
         let state = Self {
             live: StoredValue::new(live),
-            docked,
+            is_small,
             is_recorded: is_in_recording(),
             address,
             settled,
@@ -90,16 +90,15 @@ impl State {
         self.live.get_value()
     }
 
-    /// Returns whether this timeline stores its state in the page's URL. False if the timeline is embedded in another
-    /// page (`docked`), or shows a recording.
+    /// Returns whether this timeline stores its state in the page's URL.
     pub fn has_url(self) -> bool {
-        !self.docked && !self.is_recorded
+        !self.is_recorded
     }
 
     pub fn redraw(self) {
         let size = Size {
             width: self.width.get_untracked(),
-            compact: self.docked,
+            compact: self.is_small,
         };
         let figure = self.with_events(&|known, lanes, address| draw(known, lanes, address, size));
         if *self.figure.read_untracked() != figure {

@@ -9,7 +9,13 @@ use wiber_api::{
     preview::{hex_bytes, is_binary},
     words::{bytes, group_digits},
 };
-use wiber_protocol::line::RecordDetails;
+use wiber_protocol::{
+    chat::{
+        conversation::{HEADER_SENDER, people_of, split_sender},
+        message::Event,
+    },
+    line::RecordDetails,
+};
 
 use super::{
     body::{hex_dump, indented, is_json, reveal_control_chars},
@@ -22,17 +28,20 @@ use super::{
     state::Topic,
 };
 use crate::{
-    markup::markup_signal,
+    markup::{Markup, markup, markup_signal},
+    moderation::{Action, moderated},
     pages,
     reactive::memo,
     rest::{Refresh, load},
     ui::glossary::{Word, explained},
-    ui::parts::text_if,
+    ui::parts::{block, text_if},
+    ui::sheet::anchor,
 };
 
 /// Only this many bytes of a body are shown until the user asks for the rest.
 const INITIAL_BODY_BYTES: usize = 16_000;
-const DELETED_TEXT: &str = "This message was deleted: purged, expired, replaced, or done in a queue.";
+const DELETED_TEXT: &str =
+    "This message was deleted: by somebody, or because it has expired, was replaced, or is done in a queue.";
 
 #[derive(Deserialize)]
 struct Page {
@@ -40,17 +49,28 @@ struct Page {
     high_watermark: u64,
 }
 
-pub(super) fn detail(feed: Feed, composer: Composer) -> AnyView {
+pub(super) fn detail(feed: Feed, composer: Composer, is_chat: Memo<Option<bool>>) -> AnyView {
     let topic = feed.topic;
     let offset = Memo::new(move |old: Option<&u64>| topic.selected.get().or(old.copied()).unwrap_or(1));
     let found = load_record(feed, offset);
+    // After deleting a message, an operator may still want to act on its sender.
+    let last_found = Memo::new(move |before: Option<&Option<Arc<RecordDetails>>>| {
+        found.get().ok().or_else(|| before?.clone())
+    });
+    let tools = memo(move || {
+        let record = last_found
+            .get()
+            .filter(|record| record.offset == offset.get() && is_chat.get() == Some(true));
+        record.map_or_default(|record| chat_tools(&record, found.read().is_ok()))
+    });
     let content = move || match found.get() {
-        Ok(record) => untrack(|| message(topic, composer, record)),
+        Ok(record) => untrack(|| message(topic, composer, record, is_chat, tools)),
         Err(reason) if reason == DELETED_TEXT => {
             let offset = offset.get();
             untrack(|| {
                 vec![
                     note("topic-nothing", reason.into()),
+                    block("chat-tools", tools),
                     crate::group::deleted_message_history(topic.groups, offset),
                 ]
                 .into_any()
@@ -83,7 +103,7 @@ pub(super) fn detail(feed: Feed, composer: Composer) -> AnyView {
                     {link("close", text(move || topic.href_selecting(None)))}
                 </div>
             </div>
-            {content}
+            {moderated("", vec![content.into_any()], move || topic.listing.reload())}
         </section>
     }
     .into_any()
@@ -144,14 +164,45 @@ fn job_link(topic: Topic, offset: u64) -> AnyView {
     )
 }
 
-fn message(topic: Topic, composer: Composer, record: Arc<RecordDetails>) -> AnyView {
+/// For a message of a conversation or a room: links to its sender and its chat, and an operator's buttons.
+fn chat_tools(record: &RecordDetails, is_stored: bool) -> Markup {
+    let topic = &*record.topic;
+    let is_room = people_of(topic).is_none();
+    let header = record.headers.get(HEADER_SENDER).map(String::as_str);
+    let (sender, text) = split_sender(&record.text, topic, header);
+    let chat = anchor(
+        &pages::chat(topic),
+        if is_room { "this room" } else { "this conversation" },
+    );
+    let by = sender.map_or_default(|name| markup!(" by {}", anchor(&pages::person(name), name)));
+    // An edit or a reaction cannot be deleted by itself, and goes with its message.
+    let delete = match Event::of_line(record).map(Event::amended) {
+        _ if !is_stored => Markup::default(),
+        None => Action::delete(topic, record.offset, sender, text).button("delete the message"),
+        Some(Some(target)) => anchor(&pages::record(topic, target), "open the message that it changes"),
+        Some(None) => Markup::default(),
+    };
+    let others = sender.map_or_default(|name| Action::buttons_for_sender(name, is_room.then_some(topic)));
+    markup!(r#"<p>Written{by} in {chat}.</p><p class="acts">{delete}{others}</p>"#; by, chat, delete, others)
+}
+
+fn message(
+    topic: Topic,
+    composer: Composer,
+    record: Arc<RecordDetails>,
+    is_chat: Memo<Option<bool>>,
+    tools: Memo<Markup>,
+) -> AnyView {
+    let tools = block("chat-tools", tools);
     let (body, facts) = (body(topic, record.clone()), facts(topic, &record));
     let follow = pages::message(&record.topic, record.offset);
     let job = job_link(topic, record.offset);
     let redrive = crate::group::redrive_button(&record);
-    let again = text_if(!record.ends_key && redrive.is_none(), "Publish again…");
+    let can_repeat = !record.ends_key && redrive.is_none();
+    let again = text(move || text_if(can_repeat && is_chat.get() == Some(false), "Publish again…"));
     view! {
         {body}
+        {tools}
         {facts}
         <div class="topic-buttons">
             {job}

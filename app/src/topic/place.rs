@@ -44,6 +44,8 @@ pub(super) struct TopicPageQuery {
     /// fields.
     pub(super) fields: String,
     pub(super) having: String,
+    /// Only the messages of this person are listed.
+    pub(super) sender: String,
     /// `messages`, `keys` or `delayed`. If empty, the page chooses the tab that suits the topic.
     pub(super) tab: String,
     /// The selected message.
@@ -72,6 +74,7 @@ impl TopicPageQuery {
                 ("q", _) => place.search = value,
                 ("fields", _) => place.fields = value,
                 ("having", _) => place.having = value,
+                ("sender", _) => place.sender = value,
                 ("tab", _) => place.tab = value,
                 ("view", _) => place.view = value,
                 _ => {}
@@ -104,6 +107,7 @@ impl TopicPageQuery {
             ("q", self.search.clone()),
             ("fields", self.fields.clone()),
             ("having", self.having.clone()),
+            ("sender", self.sender.clone()),
             ("tab", self.tab.clone()),
             ("offset", self.offset.map_or_default(|offset| offset.to_string())),
             ("view", self.view.clone()),
@@ -131,7 +135,7 @@ impl TopicPageQuery {
 
     /// Returns whether the gateway must read message bodies to filter the list.
     pub(super) fn searches_bodies(&self) -> bool {
-        !self.search.is_empty() || !self.having.is_empty()
+        !self.search.is_empty() || !self.having.is_empty() || !self.sender.is_empty()
     }
 
     /// Returns whether the list follows new messages. A search does not, because the gateway would have to read every

@@ -1,7 +1,7 @@
 //! Says how to connect to this cluster.
 
 use leptos::prelude::*;
-use wiber_api::words::address;
+use wiber_api::{node_state::ClusterSummary, words::address};
 
 use crate::{
     live::use_live,
@@ -9,16 +9,20 @@ use crate::{
     reactive::memo,
 };
 
-/// Shows how to connect to this cluster.
-pub(crate) fn addresses() -> AnyView {
+/// Shows a command that publishes to `topic`.
+pub(crate) fn addresses(topic: Memo<&'static str>) -> AnyView {
     let live = use_live();
     let commands = memo(move || {
         let nodes = live.nodes();
-        let mut running = nodes.iter().filter(|node| node.live);
+        let summary = ClusterSummary::of_nodes(&nodes);
+        let mut running = nodes
+            .iter()
+            .filter(|node| node.takes_part() && summary.serves_clients(&node.id));
         let own = running.clone().next().map(|node| {
             markup!(
-                "Connect with <code>wiber pub --addr {} lobby hello</code>",
-                address(&node.host, node.port)
+                "Connect with <code>wiber pub --addr {} {} hello</code>",
+                address(&node.host, node.port),
+                topic.get()
             )
         });
         let nats = running

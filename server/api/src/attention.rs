@@ -16,11 +16,19 @@ use wiber_protocol::{
 
 use crate::{
     bidi::isolate_bidi,
+    people::ChatHealth,
     words::{count_with_noun, group_digits, group_name, percent_encode, rough_duration},
 };
 
+/// The topic of the sample conversation.
+pub const SAMPLE_CHAT: &str = "sample.chat";
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "they are independent keys of its JSON"
+)]
 pub struct Attention {
     /// The problems, most urgent first. If many topics and groups have problems, the last items only say how many more there
     /// are.
@@ -41,6 +49,18 @@ pub struct Attention {
     /// Whether the order 4711, an example order in the sample traffic, has been shipped. Set only while the sample
     /// traffic runs.
     pub is_sample_solved: Option<bool>,
+    /// Whether the topic `sample.chat` of the sample conversation exists.
+    #[serde(default)]
+    pub has_sample_chat: bool,
+    /// Whether the sample conversation is stopped, and the cluster has few topics.
+    #[serde(default)]
+    pub can_start_sample_chat: bool,
+    /// Only present if this gateway has a port for an application's users.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chat: Option<ChatHealth>,
+    /// The number of open reports in the queue of `--app-reports`.
+    #[serde(default)]
+    pub open_reports: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -18,6 +18,7 @@ pub mod live;
 pub mod log_match;
 pub mod message;
 pub mod node_state;
+pub mod people;
 pub mod preview;
 pub mod recording;
 pub mod role;

@@ -1,7 +1,9 @@
 //! Derives the state of each node and a summary of the cluster from the [`ClusterView`].
 
 use serde::{Deserialize, Serialize};
-use wiber_protocol::status::{Formation, MemberList, MemberStatus, Outlook, Quorum, Role, Standing, Verdict};
+use wiber_protocol::status::{
+    Formation, MemberList, MemberStatus, Outlook, Quorum, Role, Standing, Trouble, Verdict, Voter,
+};
 
 use crate::view::{NodeView, ProcessState, newest_members};
 
@@ -157,6 +159,8 @@ pub struct ClusterSummary {
     pub lost: Vec<String>,
     /// Names of the voters in `lost` that run, and still believe that they lead an earlier term.
     pub deposed: Vec<String>,
+    /// Names of the voters that run, but that the majority does not reach.
+    pub cut_off: Vec<String>,
     /// Names of the nodes whose events the gateway receives, members or not.
     pub live: Vec<String>,
     /// Names of the nodes whose process runs, even if they have not sent a status yet.
@@ -199,6 +203,7 @@ impl ClusterSummary {
                 .filter(|node| node.live && node.deposed && lost.contains(&node.id)))
             .map(|node| node.id.clone())
             .collect(),
+            cut_off: cut_off_voters(nodes, &verdict),
             alive,
             lost,
             live: names(|node| node.live),
@@ -222,10 +227,42 @@ impl ClusterSummary {
         self.verdict.outlook != Outlook::NoMajority
     }
 
+    /// Returns whether a client that connects to the node `id` could be served.
+    pub fn serves_clients(&self, id: &str) -> bool {
+        let is_named = |names: &[String]| names.iter().any(|name| name == id);
+        is_named(&self.live) && !is_named(&self.lost) && !is_named(&self.cut_off)
+    }
+
     /// Returns the voters that the page calls alive: they run and answer the gateway, whether or not they are cut off.
     pub fn answering(&self) -> impl Iterator<Item = &String> {
         self.alive.iter().chain(&self.deposed)
     }
+}
+
+fn cut_off_voters(nodes: &[NodeView], verdict: &Verdict) -> Vec<String> {
+    let leader = nodes
+        .iter()
+        .find(|node| Some(&node.id) == verdict.leader.as_ref());
+    // A leader that was only frozen is deposed, too, until its first message arrives.
+    let is_deposed_and_silent = |id: &str| {
+        let mut peers = leader
+            .and_then(NodeView::live_status)
+            .into_iter()
+            .flat_map(|status| &status.peers);
+        nodes
+            .iter()
+            .any(|node| node.id == id && node.live && node.deposed && !node.frozen)
+            && peers.any(|peer| peer.id == id && (peer.is_suspected() || !peer.connected))
+    };
+    let is_cut_off = |voter: &&Voter| match verdict.outlook {
+        // Without a majority, no side is the one that the others are cut off from.
+        Outlook::NoMajority => false,
+        // The leader's side is the smaller one.
+        Outlook::LeaderCutOff => voter.is_present() && voter.trouble != Some(Trouble::CutOff),
+        _ => voter.trouble == Some(Trouble::CutOff) || is_deposed_and_silent(&voter.id),
+    };
+    let voters = verdict.voters.iter().filter(is_cut_off);
+    voters.map(|voter| voter.id.clone()).collect()
 }
 
 /// Collects the facts for the verdict. Before a cluster has formed, every node counts as a voter.

@@ -77,6 +77,12 @@ impl DailyUsage {
         }
     }
 
+    /// Returns what `user` has stored in their current day.
+    pub(crate) fn bytes_of(&self, user: &str, now: Instant) -> u64 {
+        let current = self.0.get(user).filter(|day| now < day.ends);
+        current.map_or(0, |day| day.bytes)
+    }
+
     /// Returns the users who have stored most in their current day, the largest first.
     pub(crate) fn largest(&self, now: Instant) -> Vec<StoredByUser> {
         let current = self.0.iter().filter(|(_, day)| now < day.ends && day.bytes > 0);

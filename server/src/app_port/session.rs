@@ -32,12 +32,12 @@ use super::{
         reply::{Answer, Empty, Failure, HistoryPage, Presence, PresenceStats, Reply, RpcResult},
     },
 };
-use crate::people::Attendance;
+use crate::people::{Attendance, PresenceGuard};
 
 pub(super) struct Session {
     pub port: Arc<Port>,
     pub mailbox: Arc<Mailbox>,
-    login: OnceLock<(User, RegisteredSocket, Attendance)>,
+    login: OnceLock<(User, RegisteredSocket, (PresenceGuard, Attendance))>,
     /// The channels whose cursors may have a frame.
     woken_channels: Wakeups<Arc<str>>,
     /// Nothing is delivered to the client while this lock is held. So no message can come between a change of this

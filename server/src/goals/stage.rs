@@ -158,7 +158,7 @@ impl Stage {
     pub(super) fn record_if_error(&self, failure: &str, result: anyhow::Result<()>) {
         if let Err(error) = result {
             let problem = format!("{failure}: {}.", format!("{error:#}").trim_end_matches('.'));
-            tracing::warn!("Goals page: {problem}");
+            tracing::warn!("scene: {problem}");
             self.record.lock().run.problems.push(problem);
         }
     }

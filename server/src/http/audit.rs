@@ -70,10 +70,12 @@ const UNAUDITED_PATHS: &[&str] = &[
     "/login",
     "/logout",
 ];
+/// The server function with which the dashboard writes. It logs only a message that has a sender: see [`PageWriter`].
+const PAGE_PUBLISH_PATH: &str = "/api/fn/publish";
 /// This read is audited, because it can return all messages of all users.
 const EXPORT_PATH: &str = "/api/chat/export";
 /// The suffixes of the paths whose arguments are part of a job, such as its id or a report's reason, or are imported
-/// messages. Their audit lines show only the queue.
+/// messages. Their audit lines show only the queue, and the job's serial number.
 const JOB_PATH_SUFFIXES: [&str; 8] = [
     "/api/chat/import",
     "/api/fn/import_chats",
@@ -151,10 +153,39 @@ impl AuditLine {
     }
 }
 
+/// The client of a call that the dashboard may have made, as an extension of its request.
+#[derive(Clone)]
+pub(super) struct PageWriter {
+    audit: Arc<Audit>,
+    actor: Actor,
+}
+
+impl PageWriter {
+    /// Begins the line for a message that somebody writes on a page in the name of `sender`.
+    pub(super) fn begin(&self, role: UserRole, topic: &str, sender: &str) -> Entry {
+        let actor = Actor {
+            role: Some(role.name()),
+            ..self.actor.clone()
+        };
+        let mut entry = self.audit.begin(actor, "write in a person's name", topic);
+        entry.describe(&format_fields([("sender", &Value::from(sender))]));
+        entry
+    }
+}
+
 /// Adds the role of a request's sender to its audit line.
 pub(super) fn record_role(request: &Request, role: Option<UserRole>) {
     if let Some((line, role)) = request.extensions().get::<AuditLine>().zip(role) {
         line.edit(|entry| entry.actor.role = Some(role.name()));
+    }
+}
+
+fn actor_of(request: &Request, peer: SocketAddr) -> Actor {
+    Actor {
+        role: Some("-"),
+        from: Some(peer),
+        forwarded_for: forwarded_for(request.headers()),
+        user: None,
     }
 }
 
@@ -165,13 +196,14 @@ pub(super) async fn log(
     next: Next,
 ) -> Response {
     let Some(route) = audited.route(&request) else {
+        if request.uri().path() == PAGE_PUBLISH_PATH {
+            let writer = PageWriter {
+                audit: audited.audit.clone(),
+                actor: actor_of(&request, peer),
+            };
+            request.extensions_mut().insert(writer);
+        }
         return next.run(request).await;
-    };
-    let actor = Actor {
-        role: Some("-"),
-        from: Some(peer),
-        forwarded_for: forwarded_for(request.headers()),
-        user: None,
     };
     let action = format!("{} {route}", request.method());
     let path = request.uri().path();
@@ -187,7 +219,7 @@ pub(super) async fn log(
         }
         _ => path.to_owned(),
     };
-    let mut entry = audited.audit.begin(actor, action, &object);
+    let mut entry = audited.audit.begin(actor_of(&request, peer), action, &object);
     entry.describe(&format_query_arguments(&request));
     let line = AuditLine(Arc::new(Mutex::new(Some(entry))));
     request.extensions_mut().insert(line.clone());
@@ -256,8 +288,12 @@ impl Drop for Arguments {
     fn drop(&mut self) {
         if self.names_job {
             let arguments: Value = serde_json::from_slice(&self.body).unwrap_or_default();
-            let queue = arguments.get("queue").map(|name| ("queue", name));
-            return self.line.edit(|entry| entry.describe(&format_fields(queue)));
+            let serial = arguments.get("serial").filter(|serial| serial.is_u64());
+            let fields = [("queue", arguments.get("queue")), ("serial", serial)];
+            let given = fields
+                .into_iter()
+                .filter_map(|(name, value)| Some((name, value?)));
+            return self.line.edit(|entry| entry.describe(&format_fields(given)));
         }
         // Log the body only if it is JSON or a form, which the page's server functions also accept. Any other body may
         // be a message, and must not be logged.

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use wiber_api::{
-    console::{AppUsers, ClusterClients, RefusalCount},
+    console::{AppUsers, ClusterClients},
     service::ServiceError,
 };
 use wiber_net::admin::{self, AdminRequest};
@@ -92,13 +92,6 @@ async fn list(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json
 }
 
 fn app_users(figures: &AppFigures) -> AppUsers {
-    let mut refusals = figures.refusals();
-    refusals.retain(|(_, count)| *count > 0);
-    refusals.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    let counted = |(cause, count): (&str, u64)| RefusalCount {
-        cause: cause.to_owned(),
-        count,
-    };
     let health = figures.health.lock().clone();
     AppUsers {
         free_bytes: health.free_bytes,
@@ -112,7 +105,7 @@ fn app_users(figures: &AppFigures) -> AppUsers {
         users: figures.users() as u64,
         sockets: figures.sockets() as u64,
         subscriptions: figures.subscriptions() as u64,
-        refusals: refusals.into_iter().map(counted).collect(),
+        refusals: figures.refusals(),
     }
 }
 

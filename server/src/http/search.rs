@@ -58,6 +58,8 @@ struct SearchQuery {
     fields: Option<String>,
     /// Conditions for fields of JSON bodies, such as `order=4711,total>100`.
     having: Option<String>,
+    /// Finds only what this person has written in a conversation or a room.
+    sender: Option<String>,
     /// Searches only the records of this key.
     key: Option<String>,
     /// Searches only from this offset on.
@@ -85,6 +87,7 @@ from_params!(SearchQuery {
     q: text(),
     fields: text(),
     having: text(),
+    sender: text(),
     key: checked(check_key),
     from: number(),
     before: number(),
@@ -99,7 +102,8 @@ async fn search(
     PathOf(topic): PathOf<String>,
     QueryOf(query): QueryOf<SearchQuery>,
 ) -> Result<Json<SearchPage>, ApiError> {
-    let fields = fields::Fields::parse(query.fields.as_deref(), query.having.as_deref())?;
+    let fields =
+        fields::Fields::parse(query.fields.as_deref(), query.having.as_deref())?.with_sender(query.sender);
     let client = gateway.messages.running_client()?;
     let ends = read_topic_bounds(client, &topic, query.since).await?;
     let end = ends.high_watermark + 1;

@@ -85,7 +85,7 @@ pub(super) fn functions() -> Routes<GatewayState> {
             message: "One line of text.",
             sender: "A name to put before the text.",
             message_id: "A message is stored once per id.",
-            exact: "If true, the message may have several lines and keeps its white space.",
+            exact: "If true, the message may have several lines and keeps its white space. With a `sender`, the call is then audited.",
             seen: "In a conversation of the sender, the newest offset that the sender had read when writing.",
             in_room: "If true, `convo` is a room, and the sender must be a participant.",
         }))

@@ -272,6 +272,10 @@ impl Presence {
         self.channels.has_named_user(channel, user)
     }
 
+    pub(super) fn socket_count_of(&self, channel: &str, user: &str) -> usize {
+        self.channels.socket_count_of(channel, user)
+    }
+
     /// Returns the numbers of sockets and of users in `channel`.
     pub(super) fn counts(&self, channel: &str) -> [usize; 2] {
         self.channels.counts(channel)

@@ -9,6 +9,7 @@ mod memory;
 mod messages;
 mod pacing;
 mod participants;
+mod people;
 mod pipelining;
 mod reconnects;
 mod recovery;

@@ -246,14 +246,13 @@ fn without_the_gateway_the_leader_is_named_in_the_past_tense() {
 fn cut_links_stop_a_cluster_whose_nodes_all_run() {
     let mut nodes = three_nodes([Role::Leader, Role::Follower, Role::Follower], 7);
     cut_link(&mut nodes, 0, "n3");
-    assert_eq!(
-        headline(&nodes, 0.0).explanation,
-        "Publishing stops if n2 fails. n3 is cut off from the leader."
-    );
+    let one_cut = headline(&nodes, 0.0);
+    assert_eq!(one_cut.plain_text(), "n1 leads term 7 · n3 is cut off");
+    assert_eq!(one_cut.explanation, "Publishing stops if n2 fails.");
     cut_link(&mut nodes, 0, "n2");
     assert_eq!(
         headline(&nodes, 0.0).plain_text(),
-        "Publishes wait. No majority answers n1 · 3 of 3 alive"
+        "Publishes wait. No majority answers n1 · n1 is cut off"
     );
     cut_link(&mut nodes, 1, "n3");
     let headline = headline(&nodes, 0.0);

@@ -29,6 +29,8 @@ pub(super) fn draw(picture: &Picture, row: &PictureRow) -> Markup {
     )
 }
 
+const CHARS_IN_LARGE_TYPE: usize = 17;
+
 /// A committed cell shows a tick, and also the word if `is_spelled_out`.
 fn cell(picture: &Picture, row: &PictureRow, cell: &Cell, is_spelled_out: bool) -> Markup {
     // A node may have flushed the entry after its last report.
@@ -45,7 +47,9 @@ fn cell(picture: &Picture, row: &PictureRow, cell: &Cell, is_spelled_out: bool) 
         ),
     };
     let is_idle = cell.records == 0;
-    let kinds = text_if(is_idle, " idle") + &text_if(cell.is_marked, " marked");
+    let kinds = text_if(is_idle, " idle")
+        + &text_if(cell.is_marked, " marked")
+        + &text_if(cell.text.chars().count() > CHARS_IN_LARGE_TYPE, " long");
     let (head, tail) = split_last_digits(cell.index);
     markup!(
         r#"<li class="{class}{kinds}" data-index="{}"><i dir="auto">{}</i><code title="entry {}">{}{tail}</code><b dir="auto">{}</b><code>term {}</code><span><span class="{}">{state}</span></span></li>"#,

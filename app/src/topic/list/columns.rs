@@ -163,6 +163,7 @@ pub(super) fn tools(topic: Topic) -> AnyView {
                 ("q", place.search),
                 ("key", place.key),
                 ("having", place.having),
+                ("sender", place.sender),
                 ("offsets", offsets.get().replace(", ", " ").replace(',', "")),
             ])
     });

@@ -7,7 +7,7 @@ use wiber_api::{
     preview::{Needle, PREVIEW_BYTES, Preview, excerpt},
     words::{bytes, group_digits, split_last_digits, time_of_day},
 };
-use wiber_protocol::chat::{message::EventKind, op::HEADER_DELETED};
+use wiber_protocol::chat::{conversation::HEADER_SENDER, message::EventKind, op::HEADER_DELETED};
 
 use super::columns::SharedRowContent;
 use crate::{
@@ -79,17 +79,33 @@ fn summary(preview: &Preview, needle: &Needle, shared: &SharedRowContent) -> Mar
         count if count > PREVIEW_BYTES as u64 => markup!("<em>{size}</em> "; size),
         _ => Markup::default(),
     };
+    // A user's message has its sender only in a header.
+    let mut headers = preview.headers.lines().filter_map(|line| line.split_once(": "));
+    let sender = headers.find_map(|(name, value)| (name == HEADER_SENDER).then_some(value));
+    let sender = sender.filter(|name| !text.starts_with(&format!("{name}: ")));
+    let found_sender = sender.and_then(|name| highlight_match(name, needle));
+    let by = sender.map_or_default(|name| {
+        markup!(
+            "<bdi>{}</bdi>: ",
+            found_sender.clone().unwrap_or_else(|| reveal_control_chars(name))
+        )
+    });
     let body = shared
         .columns(preview)
         .or_else(|| highlight_match(text, needle))
         .or_else(|| {
             Some(markup!(
-                "<em>header</em> {}",
-                highlight_match(&preview.headers, needle)?
+                "{} <em>header</em> {}",
+                shared.text_without_shared(text),
+                highlight_match(&preview.headers, needle).filter(|_| found_sender.is_none())?
             ))
         })
         .unwrap_or_else(|| shared.text_without_shared(text));
-    Markup::from_iter([kind, body.with_line_ends(&markup!("<span class=qq> ↵ </span>"))])
+    Markup::from_iter([
+        kind,
+        by,
+        body.with_line_ends(&markup!("<span class=qq> ↵ </span>")),
+    ])
 }
 
 /// Returns the text around its first match, with the match marked.

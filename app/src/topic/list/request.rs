@@ -62,6 +62,7 @@ impl Request {
             ("q", place.search.clone()),
             ("fields", place.fields.clone()),
             ("having", place.having.clone()),
+            ("sender", place.sender.clone()),
         ]);
         format!("/search{query}")
     }

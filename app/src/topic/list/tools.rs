@@ -61,13 +61,19 @@ pub(super) fn tools(feed: Feed, finder: Finder) -> AnyView {
             topic.href(&TopicPageQuery::default()),
         )
     });
+    let hash = leptos_router::hooks::use_location().hash;
+    Effect::new(move |_| {
+        if hash.read_untracked().ends_with("find") {
+            request_animation_frame(|| crate::ui::controls::focus("#find input"));
+        }
+    });
     view! {
         <div class="topic-tools">
             {button("word topic-pause", text(move || if feed.is_following() { "pause" } else { "resume" }.to_owned()), toggle)}
             <form on:submit=go title="An offset, a time (11:58, 2026-12-25 11:58, 10m ago), a key, or last 20">
                 {named_field(Some("go"), "go to", "offset, time, key, last 20", target)}
             </form>
-            <form on:submit=search role="search">
+            <form id="find" on:submit=search role="search">
                 {named_field(Some("q"), "find", "in text, key, headers", finder.typed)}
                 <input type="hidden" name="key" value=derived(move || topic.listed.get().key) />
             </form>
@@ -109,8 +115,9 @@ pub(super) fn caption(feed: Feed, finder: Finder) -> String {
             )
         };
         format!(
-            "{} in {range}{of_key}.",
-            count_with_noun(count, "match", "matches")
+            "{} in {range}{of_key}{}.",
+            count_with_noun(count, "match", "matches"),
+            text_if(!place.sender.is_empty(), format!(" by “{}”", place.sender))
         )
     } else if feed.is_local.get() {
         "No majority confirmed this list: the newest messages may be missing.".to_owned()

@@ -19,6 +19,7 @@ pub const CELLS: u64 = 6;
 const MAX_PAST_LEADER: u64 = 2;
 /// A node that has none of the newest entries shows this many of its own.
 const CELLS_FAR_BEHIND: usize = 2;
+const LIST_OF_NODES: &str = "list of nodes";
 
 /// One node's copy of an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,9 +68,9 @@ impl Cell {
             ("records", 1, None) => entry.detail.as_deref().unwrap_or("1 record"),
             ("records", 0, _) => "clock tick",
             ("records" | "blank", ..) => return,
-            ("membership", ..) => "members",
+            ("membership", ..) => LIST_OF_NODES,
             ("limits", ..) => "settings",
-            _ => "cleaning",
+            _ => "frees disk space",
         };
         text.clone_into(&mut self.text);
     }
@@ -114,9 +115,9 @@ impl<'a> Logs<'a> {
                 },
                 is_on_disk: entry.index <= log.flushed_index,
                 text: match entry.records {
-                    0 if entry.index == 0 => "members".to_owned(),
+                    0 if entry.index == 0 => LIST_OF_NODES.to_owned(),
                     0 if begins_term => "new leader".to_owned(),
-                    0 => "housekeeping".to_owned(),
+                    0 => "no message".to_owned(),
                     count => count_with_noun(count.into(), "record", "records"),
                 },
                 ..Cell::default()

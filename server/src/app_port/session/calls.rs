@@ -1,10 +1,9 @@
 //! Wiber's own remote calls, which clients send with the command `rpc`. Their arguments and results are JSON in both
 //! encodings.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json, value::RawValue};
+use tokio::time::Instant;
 use wiber_protocol::chat::{
     calls::{Position, Start},
     conversation::DEFAULT_CONVERSATIONS,
@@ -267,12 +266,11 @@ impl Session {
         data: &Data,
         turn: &Turn,
     ) -> Result<Stored, Refusal> {
+        let arrived = Instant::now();
         let published = self.port.store.send(user, channel, options, data, turn).await?;
-        self.port
-            .roster
-            .figures
-            .messages
-            .fetch_add((!published.duplicate).into(), Relaxed);
+        if !published.duplicate {
+            self.port.roster.figures.count_message(arrived);
+        }
         Ok(published)
     }
 

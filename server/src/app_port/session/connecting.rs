@@ -44,9 +44,10 @@ impl Session {
             subs.insert(subscription.listener.channel.to_string(), subscribed);
             opened.push(subscription);
         }
+        let online = self.port.store.people.mark_online(user.name());
         let mut state = self.state.lock();
         state.sdk = Sdk::named(&asked.name);
-        let (user, ..) = self.login.get_or_init(|| (user, seat, attendance));
+        let (user, ..) = self.login.get_or_init(|| (user, seat, (online, attendance)));
         let about = json!({"user": user.name(), "limits": user.account.limits.for_client()});
         let connected = Connected {
             client: user.who().client.clone(),

@@ -13,9 +13,13 @@ use wiber_api::{
     view::ClusterView,
 };
 use wiber_protocol::status::{ClockFault, InjectedFault};
+use wiber_telemetry::audit::Outcome;
 
 use super::require_role;
-use crate::{faults, members, own_cluster::OwnCluster, reach::Grant, request::GatewayState};
+use crate::{
+    faults, http::audit::PageWriter, members, messages::PublishFailure, own_cluster::OwnCluster,
+    reach::Grant, request::GatewayState,
+};
 
 /// Puts a `ClusterService` into the Leptos context, restricted to the role of the current request. If the request has a
 /// token, also puts the token's role into the context.
@@ -27,12 +31,14 @@ pub(in crate::http) fn provide_service(gateway: &GatewayState) {
     provide_context::<Arc<dyn ClusterService>>(Arc::new(RestrictedService {
         gateway: gateway.clone(),
         role: extensions.get().copied().unwrap_or(UserRole::Look),
+        writer: extensions.get().cloned(),
     }));
 }
 
 struct RestrictedService {
     gateway: GatewayState,
     role: UserRole,
+    writer: Option<PageWriter>,
 }
 
 impl RestrictedService {
@@ -80,7 +86,19 @@ impl ClusterService for RestrictedService {
 
     fn publish(&self, convo: String, request: PublishRequest) -> ServiceFuture<'_, PublishReport> {
         self.require(UserRole::Publish, async move {
-            Ok(self.gateway.messages.publish(&convo, request).await?)
+            let name = request.sender.as_deref().map(str::trim);
+            let name = name.filter(|name| request.exact && !name.is_empty());
+            let line =
+                (self.writer.as_ref().zip(name)).map(|(writer, name)| writer.begin(self.role, &convo, name));
+            let published = self.gateway.messages.publish(&convo, request).await;
+            if let Some(line) = line {
+                line.end(match &published {
+                    Ok(_) => Outcome::Done(None),
+                    Err(PublishFailure::OutcomeUnknown { .. }) => Outcome::Unknown,
+                    Err(PublishFailure::Rejected(error)) => Outcome::refused(error.http_status()),
+                });
+            }
+            Ok(published?)
         })
     }
 

@@ -12,15 +12,19 @@ use wiber_api::{
     words::{bytes, count_with_noun, duration, join_with_and, percent_encode},
 };
 use wiber_protocol::{
+    group_report::GroupList,
+    jobs::QUEUE_GROUP,
     overview::OverviewQuery,
-    queue_list::QueueQuery,
+    progress::Harm,
+    queue_list::{QueueQuery, QueueTotals},
     status::{FAILING_SCHEDULES, Filling, LOW_MEMORY},
 };
 
 use super::{Reports, groups, overview, queues};
 use crate::{
+    app_figures::AppFigures,
     request::{ApiError, NoParams, QueryOf},
-    sample::Sample,
+    sample::{Shop, Talk},
 };
 
 /// The dashboard offers to generate sample traffic only if the cluster has at most this many topics. A cluster with
@@ -125,9 +129,44 @@ fn largest_topic(filling: &Filling) -> String {
     })
 }
 
+/// Counts the jobs in the queue of `--app-reports` that have not ended, or are dead.
+async fn count_open_reports(reports: &Reports) -> Result<u64, ApiError> {
+    let Some(name) = (reports.gateway.app_figures.as_ref()).and_then(|figures| figures.reports.clone())
+    else {
+        return Ok(0);
+    };
+    let query = QueueQuery {
+        filter: name.clone(),
+        ..QueueQuery::default()
+    };
+    let Json(list) = queues::list(State(reports.clone()), QueryOf(query)).await?;
+    let counts = list
+        .queues
+        .iter()
+        .find(|queue| queue.name == name)
+        .map(|queue| queue.counts);
+    Ok(counts.map_or(0, |of| {
+        of.delayed + of.waiting + of.running + of.retrying + of.sleeping + of.dead
+    }))
+}
+
+/// Takes the queue of `--app-reports` off the list if its only trouble is that it has no worker, because people can handle
+/// reports on the dashboard. Returns whether it did.
+fn excuse_waiting_reports(list: &mut GroupList, reports: &Reports) -> bool {
+    let name = (reports.gateway.app_figures.as_ref()).and_then(|figures| figures.reports.as_ref());
+    let place = list.groups.iter().position(|group| {
+        let of = &group.summary;
+        Some(&of.topic) == name && of.group == QUEUE_GROUP && of.progress().harms == [Harm::NoWorker]
+    });
+    let Some(place) = place else { return false };
+    list.groups.remove(place);
+    list.trouble_count = list.trouble_count.saturating_sub(1);
+    true
+}
+
 async fn scan_topic_problems(reports: Reports) -> Result<Attention, ApiError> {
     let client = reports.gateway.messages.running_client()?;
-    let (topics, list, queues, has_sample) = tokio::join!(
+    let (topics, list, queues, has_sample, has_sample_chat, open_reports) = tokio::join!(
         Box::pin(overview(
             State(reports.clone()),
             QueryOf(OverviewQuery::default())
@@ -140,15 +179,26 @@ async fn scan_topic_problems(reports: Reports) -> Result<Attention, ApiError> {
             State(reports.clone()),
             QueryOf(QueueQuery::default())
         )),
-        Box::pin(Sample::exists(client)),
+        Box::pin(Shop::exists(client)),
+        Box::pin(Talk::exists(client)),
+        Box::pin(count_open_reports(&reports)),
     );
-    let (Json(topics), Json(list), has_sample) = (topics?, list?, has_sample.is_ok_and(|exists| exists));
+    let (Json(topics), Json(mut list), has_sample) = (topics?, list?, has_sample.is_ok_and(|exists| exists));
+    let has_sample_chat = has_sample_chat.is_ok_and(|exists| exists);
+    let is_for_trying = has_sample || topics.all.topics <= MAX_TOPICS_FOR_SAMPLE + u64::from(has_sample_chat);
+    let excused = u64::from(excuse_waiting_reports(&mut list, &reports));
+    let sample = &reports.gateway.sample;
     let attention = Attention {
         // Ignore an error here, because the oldest node versions do not support queues.
-        queues: queues.ok().map(|list| list.all),
+        queues: queues.ok().map(|list| QueueTotals {
+            trouble_count: list.all.trouble_count.saturating_sub(excused),
+            ..list.all
+        }),
         has_sample,
-        can_start_sample: !reports.gateway.sample.is_running()
-            && (has_sample || topics.all.topics <= MAX_TOPICS_FOR_SAMPLE),
+        can_start_sample: !sample.shop.is_running() && is_for_trying,
+        has_sample_chat,
+        can_start_sample_chat: !sample.talk.is_running() && (has_sample_chat || is_for_trying),
+        open_reports: open_reports.unwrap_or(0),
         ..Attention::from_reports(&topics, &list, &JobIds::new())
     };
     *reports.last_attention.lock() = Some((attention.clone(), Instant::now()));
@@ -187,6 +237,7 @@ async fn latest_topic_problems(reports: Reports, is_out: bool) -> Attention {
         age_ms,
         is_empty: false,
         can_start_sample: false,
+        can_start_sample_chat: false,
         ..last
     }
 }
@@ -209,9 +260,15 @@ pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>)
         .filter(|node| node.live)
         .filter_map(|node| node.status.as_ref());
     let of_users = user_outage_items(statuses, &own_outages.unwrap_or_default());
-    let is_sample_solved = reports.gateway.sample.is_solved();
+    let is_sample_solved = reports.gateway.sample.shop.is_solved();
+    let chat = reports
+        .gateway
+        .app_figures
+        .as_deref()
+        .map(AppFigures::chat_health);
     let mut attention = Attention {
         is_sample_solved,
+        chat,
         ..latest_topic_problems(reports, outage.is_some()).await
     };
     let outage = outage.filter(|_| !is_unstarted(&nodes));

@@ -29,6 +29,8 @@ pub(super) struct ExportQuery {
     key: Option<String>,
     /// As in a search.
     having: Option<String>,
+    /// As in a search.
+    sender: Option<String>,
     /// Only these offsets, such as `3 7-20`.
     offsets: Option<String>,
 }
@@ -37,6 +39,7 @@ from_params!(ExportQuery {
     q: text(),
     key: checked(check_key),
     having: text(),
+    sender: text(),
     offsets: text(),
 });
 
@@ -59,7 +62,7 @@ pub(super) async fn export(
 ) -> Result<Download, ApiError> {
     let (needle, fields) = (
         Needle::new(&query.q.unwrap_or_default()),
-        Fields::parse(None, query.having.as_deref())?,
+        Fields::parse(None, query.having.as_deref())?.with_sender(query.sender),
     );
     let ranges = parse_offset_ranges(&query.offsets.unwrap_or_default()).ok_or_else(|| {
         ApiError::invalid("`offsets` must be up to 100 offsets or ranges, such as `3 7-20`.")

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 use wiber_api::preview::{Needle, Preview, excerpt};
 use wiber_client::RecordDetails;
+use wiber_protocol::chat::conversation::{HEADER_SENDER, split_sender};
 
 use crate::request::ApiError;
 
@@ -17,6 +18,8 @@ pub(super) struct Fields {
     columns: Vec<String>,
     /// `[path, comparison operator, value]` of each condition.
     conditions: Vec<[String; 3]>,
+    /// The only person whose messages match.
+    sender: Option<String>,
 }
 
 /// Returns the field at a path such as `items.0.name`. A string comes without its quotes.
@@ -63,6 +66,7 @@ impl Fields {
         let fields = conditions.map(|conditions| Self {
             columns: columns.map(str::to_owned).collect(),
             conditions,
+            sender: None,
         });
         let paths = fields.iter().flat_map(|of| {
             of.columns
@@ -83,8 +87,19 @@ impl Fields {
             })
     }
 
+    pub(super) fn with_sender(self, sender: Option<String>) -> Self {
+        Self { sender, ..self }
+    }
+
     pub(super) fn has_conditions(&self) -> bool {
-        !self.conditions.is_empty()
+        !self.conditions.is_empty() || self.sender.is_some()
+    }
+
+    fn matches_sender(&self, record: &RecordDetails) -> bool {
+        self.sender.as_deref().is_none_or(|wanted| {
+            let header = record.headers.get(HEADER_SENDER).map(String::as_str);
+            split_sender(&record.text, &record.topic, header).0 == Some(wanted)
+        })
     }
 
     fn matches_conditions(&self, json: &str) -> bool {
@@ -109,6 +124,9 @@ impl Fields {
 
     /// Returns `None` if the record does not match.
     pub(super) fn preview(&self, record: &RecordDetails, needle: &Needle) -> Option<Preview> {
+        if !self.matches_sender(record) {
+            return None;
+        }
         let preview = self
             .matches_conditions(&record.text)
             .then(|| Preview::of_match(record, needle))??;

@@ -77,6 +77,12 @@ impl Channels {
             .is_some_and(|(channel, _)| self.has_user(channel, self.hasher.hash_one(user)))
     }
 
+    pub(super) fn socket_count_of(&self, channel: &str, user: &str) -> usize {
+        let (channel, user) = (Arc::<str>::from(channel), self.hasher.hash_one(user));
+        let key = |rest| (channel.clone(), user, rest, rest);
+        self.seats.range(key(0)..=key(u64::MAX)).count()
+    }
+
     pub(super) fn present_in(&self, channel: &str) -> Vec<Arc<SocketIdentity>> {
         let channel = Arc::<str>::from(channel);
         let key = |rest| (channel.clone(), rest, rest, rest);

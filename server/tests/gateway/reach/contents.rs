@@ -203,6 +203,8 @@ fn answers(home: &TestGateway, role: &str, method: &str, path: &str) -> Vec<Answ
             }
             "conversations" => "person=ada".to_owned(),
             "messages" => ["as=ada&with=bob", "as=ada&room=room"][usize::from(topic == "open")].to_owned(),
+            "person" => "name=ada".to_owned(),
+            "chat" => "topic=room".to_owned(),
             "log" => "index=1".to_owned(),
             _ => String::new(),
         };
@@ -212,9 +214,9 @@ fn answers(home: &TestGateway, role: &str, method: &str, path: &str) -> Vec<Answ
     requests.into_iter().map(answer).collect()
 }
 
-/// Sends, as `role`, every request that the table of rights allows for the role `look`. Each request must succeed at
-/// least once, and no answer is allowed to contain one of the `secrets`.
-fn search_answers(home: &TestGateway, role: &str, secrets: &[&str]) {
+/// Sends, as `role`, every request that the table of rights allows for the role `look`. No answer is allowed to
+/// contain one of the `secrets`. Each request must succeed at least once, except those for the `refused` paths.
+fn search_answers(home: &TestGateway, role: &str, secrets: &[&str], refused: &[&str]) {
     let check = |path: &str, text: &str| {
         let found = secrets.iter().find_map(|secret| text.find(secret));
         assert!(
@@ -228,8 +230,9 @@ fn search_answers(home: &TestGateway, role: &str, secrets: &[&str]) {
         .filter(|(method, _, cells)| cells[1] && *method != "WS")
     {
         let answers = answers(home, role, method, path);
-        assert!(
+        assert_eq!(
             answers.iter().any(|answer| answer.status == 200),
+            !refused.contains(&path.as_str()),
             "{path}: {}",
             answers[0].text()
         );
@@ -267,7 +270,15 @@ fn the_role_look_gets_no_part_of_a_message() {
         &in_room.to_string(),
         200,
     );
-    search_answers(&home, "look", &[MARKER, &receipt]);
+    call(
+        &home,
+        "PUT /api/rooms/room",
+        &json!({"data": {"title": MARKER}}).to_string(),
+        200,
+    );
+    let report = json!({"queue": "reports", "channel": "room", "offset": 1, "user": "ada", "reason": MARKER});
+    call(&home, "POST /api/chat/report", &report.to_string(), 200);
+    search_answers(&home, "look", &[MARKER, &receipt], &[]);
     for path in [
         "groups/queue/workers/jobs?state=retrying",
         "topics/queue/groups?group=workers",
@@ -365,5 +376,7 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
         search["jobs"] == json!([]) && search["unsearched_count"] == 3,
         "{search}"
     );
-    search_answers(&home, "operate", &[MARKER, &receipt]);
+    // These need the right to read every chat.
+    let refused = ["/api/people", "/api/people/person"];
+    search_answers(&home, "operate", &[MARKER, &receipt], &refused);
 }

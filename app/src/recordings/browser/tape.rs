@@ -12,7 +12,7 @@ use wiber_api::{
 use super::super::source::Source;
 use crate::{
     live::{Live, use_live},
-    message::links::use_replace_query,
+    pages::use_replace_query,
     past::RecordingContext,
 };
 

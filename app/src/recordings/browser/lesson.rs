@@ -13,9 +13,9 @@ use crate::{
     player::{
         deck::{Deck, step_words},
         engine::Player,
-        source::Source,
     },
     reactive::memo,
+    recordings::source::Source,
     timeline,
     ui::{
         controls::text,

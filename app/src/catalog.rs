@@ -4,7 +4,7 @@ use wiber_api::goals::Scene;
 
 use crate::prefix::prefixed;
 
-pub(super) struct Goal {
+pub(crate) struct Goal {
     pub name: &'static str,
     pub place: GoalLocation,
     /// Instructions for the user: what to do at `place`, and what to watch for.
@@ -12,7 +12,7 @@ pub(super) struct Goal {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum GoalLocation {
+pub(crate) enum GoalLocation {
     Scene(Scene),
     /// The Cluster page, with the hint of this number.
     Hint(u8),
@@ -20,7 +20,7 @@ pub(super) enum GoalLocation {
     Page(&'static str),
 }
 
-pub(super) static GOALS: [Goal; 10] = [
+pub(crate) static GOALS: [Goal; 10] = [
     Goal {
         name: "Failure detection",
         place: GoalLocation::Scene(Scene::Detection),
@@ -74,14 +74,14 @@ pub(super) static GOALS: [Goal; 10] = [
 ];
 
 /// Not a goal of the README, but the limit of all of them.
-pub(super) static NO_MAJORITY: Goal = Goal {
+pub(crate) static NO_MAJORITY: Goal = Goal {
     name: "No majority",
     place: GoalLocation::Hint(4),
     how: "Kill most nodes, send a message, and bring the nodes back.",
 };
 
 impl Goal {
-    pub(super) fn href(&self) -> String {
+    pub(crate) fn href(&self) -> String {
         match self.place {
             GoalLocation::Scene(scene) => scene_href(scene),
             GoalLocation::Hint(number) => prefixed(&format!("/?tour={number}")),
@@ -90,11 +90,11 @@ impl Goal {
     }
 }
 
-pub(super) fn scene_href(scene: Scene) -> String {
+pub(crate) fn scene_href(scene: Scene) -> String {
     prefixed(&format!("/goals?scene={}", scene.name()))
 }
 
-pub(super) fn goal_of(scene: Scene) -> &'static Goal {
+pub(crate) fn goal_of(scene: Scene) -> &'static Goal {
     GOALS
         .iter()
         .find(|goal| goal.place == GoalLocation::Scene(scene))
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn the_goals_are_those_of_the_readme() {
-        let lines = include_str!("../../../README.md").lines();
+        let lines = include_str!("../../README.md").lines();
         let rows = lines.skip_while(|line| !line.starts_with("| goal |")).skip(2);
         let names: Vec<_> = rows
             .map_while(|row| Some(row.split('|').nth(1)?.trim().to_lowercase()))

@@ -13,9 +13,10 @@ use crate::{
     },
     election,
     invariants::Invariants,
-    player::{deck::Deck, engine::Player, source::Source},
+    player::{deck::Deck, engine::Player},
     prefix::prefixed,
     reactive::{derived, each_name, memo},
+    recordings::source::Source,
     rest::Loaded,
     timeline,
     ui::{
@@ -74,13 +75,13 @@ fn frame_by_frame_view(tape: OpenRecording, picker: NodeRef<Input>) -> AnyView {
     each_name(mode, move |mode| {
         untrack(|| {
             let (way_out, way_out_href) = way_out(tape, tab);
-            let mut more = vec![tab_links(tape, tabs, tab)];
+            let mut extras = vec![tab_links(tape, tabs, tab)];
             let (player, place, marks, content) = if mode == "steps" {
                 by_frames.is_playing.set(false);
                 let (steps, content) = elections(tape);
                 (steps.player, steps.place, steps.marks, content)
             } else {
-                more.extend([
+                extras.extend([
                     frames::newest_event(tape),
                     frames::speed_selector(by_frames.slowdown),
                 ]);
@@ -92,7 +93,7 @@ fn frame_by_frame_view(tape: OpenRecording, picker: NodeRef<Input>) -> AnyView {
                 });
                 (by_frames, place, marks, content)
             };
-            more.extend(file_controls(tape, by_frames, picker));
+            extras.extend(file_controls(tape, by_frames, picker));
             let deck = Deck {
                 player,
                 label: label(tape),
@@ -100,7 +101,7 @@ fn frame_by_frame_view(tape: OpenRecording, picker: NodeRef<Input>) -> AnyView {
                 marks,
                 way_out,
                 way_out_href,
-                more,
+                more: extras,
             };
             deck.above(vec![note("refusal", too_early), content])
         })

@@ -1,10 +1,10 @@
 //! "Things to try": the one list of the goals, the lessons and the built-in fault scenarios.
 
-use super::catalog::{GOALS, GoalLocation, NO_MAJORITY};
+use super::source::{LESSONS, Source};
 use crate::{
+    catalog::{GOALS, GoalLocation, NO_MAJORITY},
     faults::BUILT_IN_SCENARIOS,
     markup::{Markup, markup},
-    player::source::{LESSONS, Source},
     prefix::prefixed,
 };
 
