@@ -137,6 +137,9 @@ nav:
   - The code:
       - Architecture: architecture.md
       - internals/internals.md
+      - internals/glossary.md
+      - internals/finding.md
+      - internals/extending.md
       - internals/simulation.md
       - internals/compatibility.md
       - internals/developing.md
