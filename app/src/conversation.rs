@@ -61,9 +61,9 @@ pub const HISTORY_COUNT: usize = 50;
 pub struct ChatOptions {
     /// The person whose messenger shows the chat. Without one, the chat has a field for the sender.
     pub seat: Option<MessengerContext>,
-    /// Whether the person of `seat` writes as a participant of a room.
+    /// Whether the chat is a room, in which only a participant can write.
     pub is_room: bool,
-    /// For a chat without a seat: whether it is a room, or that is not known yet.
+    /// Locks the message field of a chat without a seat. It is true for a room, and until the kind of the topic is known.
     pub may_be_room: Option<Memo<bool>>,
     /// Whether each line has its time, and links to its sender and its replay.
     pub has_links: bool,

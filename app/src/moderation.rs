@@ -113,7 +113,8 @@ pub(crate) fn moderated(
     boxed(class, content, Callback::new(move |()| changed()))
 }
 
-/// `close` gets the result, or `None` if the operator cancels. It also gets a failure that arrives after that.
+/// Renders the dialog's form. It calls `close` with the result's text, or with `None` if the operator cancels. If the
+/// request fails after the dialog was closed, `close` gets the error's text.
 fn confirmation(action: Action, close: Callback<(Action, Option<String>)>) -> AnyView {
     let words = action.words();
     let cancelled = action.clone();

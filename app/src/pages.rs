@@ -133,7 +133,8 @@ pub fn no_scroll_options() -> NavigateOptions {
 
 /// Returns a function that replaces the query of the page's address. It does nothing once the user has left the page.
 pub(crate) fn use_replace_query() -> Callback<String> {
-    let (navigate, path) = (use_navigate(), use_location().pathname);
+    let navigate = use_navigate();
+    let path = use_location().pathname;
     let own = path.get_untracked();
     Callback::new(move |query: String| {
         if path.get_untracked() == own {

@@ -64,9 +64,11 @@ pub fn StaticPlayer() -> impl IntoView {
 
 /// Renders the player. `default` is the source of the recording if the URL names none.
 fn player(default: Source, host: Host) -> AnyView {
-    let (query, live) = (use_query_map(), use_live());
+    let query = use_query_map();
+    let live = use_live();
     let source = memo(move || Source::parse(&|name| query.read().get(name)).unwrap_or(default));
-    let (problem, picker) = (RwSignal::new(String::new()), NodeRef::<Input>::new());
+    let problem = RwSignal::new(String::new());
+    let picker = NodeRef::<Input>::new();
     Effect::new(move |_| {
         if source.get() != Source::Nothing {
             live.suspend_updates();

@@ -50,7 +50,8 @@ test('a message is followed from publish to delivery, and missing steps are name
 });
 
 test('elections are replayed: the first, a freeze, a kill and a handover', async ({ cluster, dashboard, page }) => {
-  const [headline, sentence] = [page.locator('h1'), page.locator('.step-words h2')];
+  const headline = page.locator('h1');
+  const sentence = page.locator('.step-words h2');
   const rendered = async (query: string) => (await page.request.get(`/timeline/election?${query}`)).text();
   const without = (id: string) => cluster.ids.filter((other) => other !== id).map((other) => cluster.port(other));
   await dashboard.open('/timeline/election');

@@ -23,7 +23,8 @@ const test = base.extend<{ chat: Chat }>({
   chat: async ({ cluster }, use) => {
     const port = cluster.ports.proxy;
     const clients: Centrifuge[] = [];
-    const [secret, secretFile] = [randomUUID(), join(cluster.folder, 'app.secret')];
+    const secret = randomUUID();
+    const secretFile = join(cluster.folder, 'app.secret');
     writeFileSync(secretFile, secret, { mode: 0o600 });
     await cluster.startNodes();
     await use({
@@ -212,6 +213,31 @@ test('a room named lobby has a locked message field on the first page, which the
   await dashboard.write('from nobody');
   await expect(page.getByRole('alert')).toContainText('Type the name');
   await expect(dashboard.messages).toHaveCount(0);
+});
+
+test('on a room’s own page, only a participant’s name can write, also after a reload', async ({ cluster, dashboard, page, request, expectedConsole }) => {
+  expectedConsole.push(/status of 403|ERR_FAILED/);
+  page.on('dialog', (dialog) => dialog.accept());
+  await cluster.startNodes();
+  await expect(await request.put('/api/rooms/square/participants/ada')).toBeOK();
+  const writeAs = async (name: string, text: string) => {
+    await dashboard.open(`/dm/square?as=${name}`);
+    await dashboard.press('Write in a person’s name');
+    await page.getByLabel('Message', { exact: true }).fill(text);
+    await dashboard.press('Publish');
+  };
+  await writeAs('ada', 'from inside');
+  await expect(dashboard.message('from inside')).toHaveAttribute('data-offset', '1');
+
+  await page.route('**/api/fn/publish', (route) => route.abort());
+  await writeAs('stranger', 'from outside');
+  await expect(dashboard.message('from outside')).toContainText('pending');
+  await dashboard.open('/people');
+  const answered = page.waitForResponse('**/api/fn/publish');
+  await page.unrouteAll();
+  expect((await answered).status()).toBe(403);
+  await dashboard.open('/dm/square');
+  await expect(dashboard.message('from outside')).toHaveAttribute('data-state', 'refused');
 });
 
 test('the role look sees who and how much, no text, and no button', { tag: '@more' }, async ({ chat, cluster, dashboard, page, request }) => {

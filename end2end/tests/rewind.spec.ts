@@ -180,7 +180,8 @@ test('the timeline rewinds, and a saved stretch opens with no node running', { t
 });
 
 test('each lesson ends in harm only with its rule broken', async ({ dashboard, page }) => {
-  const [player, step] = [new Player(page), page.locator('.step-words')];
+  const player = new Player(page);
+  const step = page.locator('.step-words');
   await dashboard.open('/lessons');
   expect(await violations(page)).toEqual([]);
   await page.getByRole('link', { name: 'Wait for a majority', exact: true }).press('Enter');

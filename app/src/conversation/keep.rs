@@ -21,7 +21,7 @@ thread_local! {
 pub(crate) struct SavedOutbox {
     pub key: String,
     pub topic: String,
-    /// The person whose messenger has the outbox.
+    /// The person whose messenger has the outbox. It is empty for a room's own page.
     pub person: Option<String>,
     pub messages: Vec<UnconfirmedMessage>,
 }
@@ -101,7 +101,8 @@ fn persist_draft(context: Context, key: String) {
     let kept = storage()
         .and_then(|storage| storage.get_item(&key).ok()?)
         .unwrap_or_default();
-    let (id, typed) = (field_id("say", context.options.seat), draft.get_untracked());
+    let id = field_id("say", context.options.seat);
+    let typed = draft.get_untracked();
     // After a reload, some browsers put the draft into the field themselves.
     let kept = if typed.starts_with(&kept) { "" } else { &kept };
     draft.set([kept, &typed].concat());
@@ -127,15 +128,13 @@ pub(super) fn warn_before_closing() {
 }
 
 pub(super) fn storage_key(context: Context) -> String {
-    let seat = context
-        .options
-        .seat
-        .map(|seat| format!(" {}", seat.person.get_value()));
-    format!(
-        "{STORAGE_KEY_PREFIX}{}{}",
-        context.convo.get_value(),
-        seat.unwrap_or_default()
-    )
+    let person = match context.options.seat {
+        Some(seat) => format!(" {}", seat.person.get_value()),
+        // The space tells a later page that this topic is a room.
+        None if context.options.is_room => " ".to_owned(),
+        None => String::new(),
+    };
+    format!("{STORAGE_KEY_PREFIX}{}{person}", context.convo.get_value())
 }
 
 pub(super) fn load_unconfirmed(key: &str) -> Vec<UnconfirmedMessage> {

@@ -150,9 +150,11 @@ fn duration_text(us: u64) -> String {
 
 /// Returns the groups of digits with which all Lamport times from `first` to `last` begin.
 pub(super) fn common_head(first: u64, last: u64) -> String {
-    let (mut first, mut last) = (first / 1_000, last / 1_000);
+    let mut first = first / 1_000;
+    let mut last = last / 1_000;
     while first != last {
-        (first, last) = (first / 1_000, last / 1_000);
+        first /= 1_000;
+        last /= 1_000;
     }
     text_if(first > 0, format!("{},", group_digits(first)))
 }

@@ -63,7 +63,7 @@ pub fn ChatPage() -> impl IntoView {
             let is_room = is_room.get_untracked();
             let options = ChatOptions {
                 seat: None,
-                is_room: false,
+                is_room,
                 may_be_room: Some(may_be_room),
                 has_links: true,
                 tools: (is_room || people_of(&topic).is_some()).then_some(line_tools),

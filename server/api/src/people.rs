@@ -1,4 +1,4 @@
-//! The documents of the pages for somebody who operates a chat: the search, a person, the reports, and the chat's health.
+//! The gateway's answers about people: search results, one person, the reports, and the chat's health.
 
 use serde::{Deserialize, Serialize};
 use wiber_protocol::chat::directory::{FoundRoom, PersonFacts};

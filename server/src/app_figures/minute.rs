@@ -18,7 +18,7 @@ pub(super) struct Counts {
     pub refusals: [u64; LABELS.len()],
 }
 
-/// The seconds in which something happened, oldest first.
+/// Holds the counts of each second that had a message or a refusal, oldest first.
 #[derive(Default)]
 pub(super) struct LastMinute(VecDeque<(Instant, Counts)>);
 

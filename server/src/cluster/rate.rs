@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn a_record_every_four_seconds_has_a_steady_rate_until_one_is_overdue() {
-        let (start, mut rate) = (Instant::now(), RecordRate::default());
+        let start = Instant::now();
+        let mut rate = RecordRate::default();
         for second in 0..30 {
             let now = start + Duration::from_secs(second);
             rate.add_sample(now, second.min(16) / 4);

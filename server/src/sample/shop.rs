@@ -77,7 +77,8 @@ impl Shop {
         self.is_shipped.store(false, Ordering::Relaxed);
         prepare(client).await?;
         let has_queues = Box::pin(billing::prepare(client)).await?;
-        let (client, is_shipped) = (client.clone(), self.is_shipped.clone());
+        let client = client.clone();
+        let is_shipped = self.is_shipped.clone();
         tokio::spawn(async move {
             let stop = &run.stop;
             let group = client.group(ORDERS, GROUP);

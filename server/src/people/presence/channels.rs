@@ -78,7 +78,8 @@ impl Channels {
     }
 
     pub(super) fn socket_count_of(&self, channel: &str, user: &str) -> usize {
-        let (channel, user) = (Arc::<str>::from(channel), self.hasher.hash_one(user));
+        let channel = Arc::<str>::from(channel);
+        let user = self.hasher.hash_one(user);
         let key = |rest| (channel.clone(), user, rest, rest);
         self.seats.range(key(0)..=key(u64::MAX)).count()
     }

@@ -1,4 +1,4 @@
-//! What an operator looks up of the people in rooms and blocks.
+//! Lists the people in rooms and blocks, for an operator's search.
 
 use std::sync::Arc;
 
