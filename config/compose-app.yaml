@@ -1,5 +1,5 @@
-# Adds a gateway with the port for applications' users to compose.yaml: see docs/kubernetes.md#the-port-for-users.
-# This file has not run under Compose itself.
+# Adds a gateway with the port for applications' users to compose.yaml: see
+# docs/operate/kubernetes.md#the-port-for-users. This file has not run under Compose itself.
 services:
   n1: &node { environment: { WIBER_METRICS_WITHOUT_CONVERSATIONS: "true" } }
   n2: *node

@@ -1,4 +1,4 @@
-# Three Wiber nodes: see docs/kubernetes.md#compose. This file has not run under Compose itself.
+# Three Wiber nodes: see docs/operate/kubernetes.md#compose. This file has not run under Compose itself.
 # compose-app.yaml adds the port for applications' users (--app-port).
 name: wiber
 

@@ -1,5 +1,5 @@
-# Adds two gateways with the port for applications' users to kubernetes.yaml: see docs/kubernetes.md#the-port-for-users.
-# This file has not run on a real cluster.
+# Adds two gateways with the port for applications' users to kubernetes.yaml: see
+# docs/operate/kubernetes.md#the-port-for-users. This file has not run on a real cluster.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: wiber-app }

@@ -1,4 +1,5 @@
-# Restores the backup onto the volume of one node: see docs/kubernetes.md#restore. This file has not run on a real cluster.
+# Restores the backup onto the volume of one node: see docs/operate/kubernetes.md#restore. This file has not run on a
+# real cluster.
 apiVersion: batch/v1
 kind: Job
 metadata: { name: wiber-restore }

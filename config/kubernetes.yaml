@@ -1,4 +1,4 @@
-# Three Wiber nodes and their backup: see docs/kubernetes.md. This file has not run on a real cluster.
+# Three Wiber nodes and their backup: see docs/operate/kubernetes.md. This file has not run on a real cluster.
 # kubernetes-app.yaml adds the port for applications' users (--app-port).
 apiVersion: v1
 kind: ConfigMap
@@ -77,7 +77,7 @@ spec:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false
             capabilities: { drop: [ALL] }
-          # A node at all its limits. docs/kubernetes.md#memory has smaller sizes.
+          # A node at all its limits. docs/operate/kubernetes.md#memory has smaller sizes.
           resources: { requests: { cpu: 250m, memory: 5Gi } }
           # A node answers this at once, also while it reads its log or has no majority.
           livenessProbe: { httpGet: { path: /healthz, port: 9201 }, timeoutSeconds: 5, failureThreshold: 6 }

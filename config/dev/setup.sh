@@ -12,7 +12,7 @@ has_rust=""
 
 need_rust() {
   [ -z "$has_rust" ] || return 0
-  case $(uname -s) in MINGW* | MSYS* | CYGWIN*) die "On Windows, Wiber runs in WSL 2. See docs/install.md#windows." ;; esac
+  case $(uname -s) in MINGW* | MSYS* | CYGWIN*) die "On Windows, Wiber runs in WSL 2. See docs/start/install.md#windows." ;; esac
   can_compile_c || die "A working C compiler (cc) is missing. Install one, then run this again: $(compiler_command)"
   has cargo || PATH=$PATH:${CARGO_HOME:-$HOME/.cargo}/bin
   has cargo || offer_rust

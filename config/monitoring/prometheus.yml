@@ -1,4 +1,4 @@
-# Prometheus for the cluster of cluster.yaml and its gateway. See docs/monitoring.md.
+# Prometheus for the cluster of cluster.yaml and its gateway. See docs/operate/monitoring.md.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

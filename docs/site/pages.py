@@ -78,7 +78,7 @@ def prepare(root: Path, out: Path) -> None:
         target = source.parent / link[1]
         return f"[{target.read_text().splitlines()[0].lstrip('# ')}]({link[1]}" if target.is_file() else link[0]
 
-    sources = [*(root / name for name in TOP_PAGES), *root.glob("docs/*.md"), *root.glob("docs/internals/*.md")]
+    sources = [*(root / name for name in TOP_PAGES), *root.glob("docs/*/*.md")]
     for source in sources:
         page = out / place(root, source)
         page.parent.mkdir(parents=True, exist_ok=True)

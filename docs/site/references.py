@@ -29,7 +29,7 @@ def write_python(out: Path) -> None:
     out.mkdir()
     for module, guide in PYTHON_MODULES.items():
         head = f"# Python: {module}\n\nThis page is generated from the library."
-        (out / f"{module}.md").write_text(f"{head} Begin with [the guide](../../{guide}.md).\n\n::: {module}")
+        (out / f"{module}.md").write_text(f"{head} Begin with [the guide](../../jobs/{guide}.md).\n\n::: {module}")
 
 
 def write_typescript(out: Path) -> None:
@@ -45,7 +45,7 @@ def write_typescript(out: Path) -> None:
         # Remove the "Inherited from" and "Overrides" sections: they repeat the class's heading, and link to anchors
         # that TypeDoc does not write.
         text = re.sub(r"^#+ (Inherited from|Overrides)\s+(```[^`]*```|.*)", "", page.read_text(), flags=re.MULTILINE)
-        guide = "browser" if page.stem in ("browser", "react") else "typescript"
+        guide = "chat/browser" if page.stem in ("browser", "react") else "jobs/typescript"
         page.write_text(f"{head} Begin with [the guide](../../{guide}.md).\n\n{text}")
 
 
@@ -73,7 +73,7 @@ def help_of(title: str, command: list[str]) -> str:
 
 
 def commands(programs: Path) -> str:
-    page = "# Commands\n\nThis page has the `--help` of every command. Begin with [the guide](../cli.md).\n"
+    page = "# Commands\n\nThis page has the `--help` of every command. Begin with [the guide](../topics/cli.md).\n"
     for name in "wiber", "wiber-node", "wiber-gateway":
         page += help_of(name, [str(programs / name)])
     return page + help_of("python -m wiber work", [sys.executable, "-B", "-m", "wiber", "work"])
@@ -124,14 +124,13 @@ def http(html: str) -> str:
     heading = r"<article id='([^']+)'><h3>([^<]*)(.*?)</h3>"
     text = re.sub(heading, r"\n\n### \2 { #\1 }\n\n<article><p>\3</p>", text)
     text = text.replace("</section>", "").replace("<article>", "<div class='route'>").replace("</article>", "</div>")
-    head = "# HTTP API\n\nThis page is generated from [openapi.json](openapi.json). Begin with [the guide](../http.md)."
+    head = "# HTTP API\n\nThis page is generated from [openapi.json](openapi.json). Begin with [the guide](http.md)."
     return f"{head}\n\n{text}\n"
 
 
 def write(programs: Path, get: Callable[[str], bytes], out: Path) -> None:
-    out.mkdir()
     (out / "openapi.json").write_bytes(get("api/openapi.json"))
-    (out / "http.md").write_text(http(get("api/docs").decode()))
+    (out / "openapi.md").write_text(http(get("api/docs").decode()))
     (out / "commands.md").write_text(commands(programs))
     write_python(out / "python")
     write_typescript(out / "typescript")

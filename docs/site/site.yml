@@ -63,78 +63,80 @@ markdown_extensions:
 nav:
   - Start:
       - Overview: index.md
-      - first-messages.md
-      - concepts.md
-      - guarantees.md
-      - Install: install.md
-      - dashboard.md
-      - recordings.md
-      - lessons.md
-  - Messages:
-      - topics.md
-      - conversations.md
-      - chat.md
-      - browser.md
-      - rooms.md
-      - messages.md
-      - moderation.md
-      - moving-chats.md
-      - app-port.md
-      - time.md
-      - Write a program:
-          - The wiber command: cli.md
-          - HTTP: http.md
-          - Rust: rust.md
-          - NATS: nats.md
-  - Cluster:
-      - Go to production:
-          - Checklist: production.md
-          - performance.md
-          - kubernetes.md
-          - security.md
-          - monitoring.md
-      - Operate a cluster:
-          - operations.md
-          - backup.md
-          - upgrade.md
-          - disks.md
-          - following.md
-          - recovery.md
-          - troubleshooting.md
+      - start/first-messages.md
+      - start/concepts.md
+      - start/guarantees.md
+      - Install: start/install.md
+      - start/dashboard.md
+      - start/recordings.md
+      - start/lessons.md
+  - Chat:
+      - chat/chat.md
+      - chat/browser.md
+      - chat/conversations.md
+      - chat/rooms.md
+      - chat/messages.md
+      - chat/moderation.md
+      - chat/moving-chats.md
+  - Topics:
+      - topics/topics.md
+      - topics/time.md
+      - The wiber command: topics/cli.md
+      - Rust: topics/rust.md
   - Jobs:
-      - tutorial.md
+      - jobs/tutorial.md
       - Run jobs:
-          - work.md
-          - steps.md
-          - pairs.md
-          - schedules.md
-          - outbox.md
+          - jobs/work.md
+          - jobs/steps.md
+          - jobs/pairs.md
+          - jobs/schedules.md
+          - jobs/outbox.md
       - Write a program:
-          - python.md
-          - django.md
-          - typescript.md
+          - jobs/python.md
+          - jobs/django.md
+          - jobs/typescript.md
       - Move to Wiber:
-          - celery.md
-          - bullmq.md
+          - jobs/celery.md
+          - jobs/bullmq.md
+  - Operate:
+      - Go to production:
+          - Checklist: operate/production.md
+          - operate/kubernetes.md
+          - operate/security.md
+          - operate/monitoring.md
+      - Operate a cluster:
+          - operate/operations.md
+          - operate/backup.md
+          - operate/upgrade.md
+          - operate/disks.md
+          - operate/following.md
+          - operate/recovery.md
+          - operate/troubleshooting.md
   - Reference:
       - Rules:
-          - Jobs: work-reference.md
-          - rights.md
+          - reference/app-port.md
+          - Jobs: reference/jobs.md
+          - reference/rights.md
+          - reference/performance.md
       - Libraries:
           - reference/python/wiber.md
           - reference/python/wiber.testing.md
           - reference/python/wiber.outbox.md
           - reference/python/wiber.django.md
           - reference/typescript/index.md
+          - reference/typescript/browser.md
+          - reference/typescript/react.md
           - reference/typescript/testing.md
           - reference/typescript/outbox.md
           - reference/typescript/conversation.md
       - Interfaces:
           - reference/commands.md
-          - reference/http.md
-          - protocol.md
-          - configuration.md
-  - The code:
+          - HTTP: reference/http.md
+          - reference/openapi.md
+          - NATS: reference/nats.md
+          - reference/protocol.md
+          - reference/configuration.md
+  - Internals:
       - Architecture: architecture.md
       - internals/internals.md
       - internals/glossary.md

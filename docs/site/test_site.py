@@ -36,12 +36,12 @@ def test_only_neighbouring_blocks_become_tabs() -> None:
 
 def test_links_follow_the_moved_pages_and_code_stays(tmp_path: Path) -> None:
     code = "```ts\n  handlers[0](../job)\n```\n"
-    (tmp_path / "docs").mkdir()
-    (tmp_path / "README.md").write_text("[a.md](docs/a.md#x) [licence](LICENSE)")
+    (tmp_path / "docs/start").mkdir(parents=True)
+    (tmp_path / "README.md").write_text("[a.md](docs/start/a.md#x) [licence](LICENSE)")
     (tmp_path / "LICENSE").write_text("MIT")
     (tmp_path / "ARCHITECTURE.md").touch()
-    (tmp_path / "docs/a.md").write_text(f"# Title\n[start](../README.md)\n{code}")
+    (tmp_path / "docs/start/a.md").write_text(f"# Title\n[start](../../README.md)\n{code}")
     pages.prepare(tmp_path, out := tmp_path / "out")
-    assert (out / "index.md").read_text() == "[Title](a.md#x) [licence](files/LICENSE.txt)"
+    assert (out / "index.md").read_text() == "[Title](start/a.md#x) [licence](files/LICENSE.txt)"
     assert (out / "files/LICENSE.txt").read_text() == "MIT"
-    assert (out / "a.md").read_text() == f"# Title\n[start](index.md)\n{code}"
+    assert (out / "start/a.md").read_text() == f"# Title\n[start](../index.md)\n{code}"

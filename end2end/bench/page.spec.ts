@@ -1,5 +1,5 @@
-// Measures the figures of "The dashboard" in docs/performance.md and prints them: `./dev bench page`. Needs Linux and a quiet
-// machine. WIBER_PLACES chooses other pages, separated by spaces.
+// Measures the figures of "The dashboard" in docs/reference/performance.md and prints them: `./dev bench page`. Needs
+// Linux and a quiet machine. WIBER_PLACES chooses other pages, separated by spaces.
 import { execFile, execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';

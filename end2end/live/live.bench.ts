@@ -1,5 +1,5 @@
 // `./dev bench live`: measures the cost of delivering to a WebSocket, and the cost of an idle socket.
-// docs/performance.md describes the method.
+// docs/reference/performance.md describes the method.
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect } from '@playwright/test';
 import { Audience, numberedMessage } from './audience.ts';

@@ -1,4 +1,4 @@
-// Tests that sockets and event streams resume as docs/http.md describes, while nodes and gateways are killed.
+// Tests that sockets and event streams resume as docs/reference/http.md describes, while nodes and gateways are killed.
 import http from 'node:http';
 import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';

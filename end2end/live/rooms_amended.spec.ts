@@ -27,7 +27,7 @@ interface Page {
 
 const pick = <T>(items: T[]): T | undefined => items[Math.floor(Math.random() * items.length)];
 
-/** Applies publications as docs/messages.md says. It begins in an empty room, and never loads a page. */
+/** Applies publications as docs/chat/messages.md says. It begins in an empty room, and never loads a page. */
 class Device {
   readonly messages = new Map<number, Message>();
   row: unknown;

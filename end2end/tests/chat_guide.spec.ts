@@ -1,4 +1,4 @@
-// Runs the code of docs/chat.md as it is printed, but on the test's own ports.
+// Runs the code of docs/chat/chat.md as it is printed, but on the test's own ports.
 import { execFile, spawn } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -12,7 +12,7 @@ import { Cluster, ROOT } from '../fixtures/cluster.ts';
 import { test } from '../fixtures/panics.ts';
 import { until } from '../fixtures/processes.ts';
 
-const GUIDE = readFileSync(join(ROOT, 'docs/chat.md'), 'utf8');
+const GUIDE = readFileSync(join(ROOT, 'docs/chat/chat.md'), 'utf8');
 /** The blocks whose first line is a comment with a name. */
 const BLOCKS = [...GUIDE.matchAll(/^```\w+\n(?:\/\/|<!--) (.*?)(?: -->)?\n(.*?)^```/gms)].map(([, name = '', code = '']) => ({ name, code }));
 const codeOf = (name: string) => BLOCKS.find((block) => block.name === name)!.code;

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { expect, test } from '../fixtures/test.ts';
 
-const MANUAL = readFileSync(new URL('../../docs/security.md', import.meta.url), 'utf8');
+const MANUAL = readFileSync(new URL('../../docs/operate/security.md', import.meta.url), 'utf8');
 const EXAMPLE = /```js\n([^]*?)```/.exec(MANUAL)?.[1];
 
 test('an allowed origin chats in three ways and resumes, and another one gets nothing', { tag: '@more' }, async ({ cluster, context }) => {

@@ -59,7 +59,7 @@ test('workers lead to their jobs, and slow jobs to their deploy', async ({ clust
     ] as const) {
       let html = '';
       await expect.poll(async () => (html = await (await request.get(path, { headers })).text())).toMatch(text);
-      // A page carries the newest trace events, and `look` may see the ids in those (docs/rights.md).
+      // A page carries the newest trace events, and `look` may see the ids in those (docs/reference/rights.md).
       expect(html.replaceAll(/"detail\\":\\"(answered )?invoices secret-\d/g, '')).not.toContain('secret');
     }
   });

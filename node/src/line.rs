@@ -1,5 +1,5 @@
-//! The client port. It serves the line protocol of `docs/protocol.md`: each client has one connection and pipelines
-//! its commands.
+//! The client port. It serves the line protocol of `docs/reference/protocol.md`: each client has one connection and
+//! pipelines its commands.
 
 mod channels;
 mod connection;

@@ -1,4 +1,4 @@
-//! The NATS port (`docs/nats.md`).
+//! The NATS port (`docs/reference/nats.md`).
 //!
 //! Core NATS messages bypass the log: each message reaches the current subscribers on all nodes at most once. If a
 //! message's subject belongs to a stream, `jetstream/` also stores the message.

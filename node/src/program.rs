@@ -47,7 +47,7 @@ use crate::{
 };
 
 const UNDONE_REMOVALS_WARNING: &str = "if log entries are lost, their removals of users are undone, and those users' tokens \
-    work again: repeat any recent `wiber users remove` and `wiber users erase` (docs/recovery.md#removed-users)";
+    work again: repeat any recent `wiber users remove` and `wiber users erase` (docs/operate/recovery.md#removed-users)";
 
 /// Runs the program, which was built from `commit`.
 pub fn main(commit: &'static str) -> ExitCode {

@@ -1,4 +1,4 @@
-// The calls and pushes that both Wiber and the rival offer. docs/app-port.md describes them.
+// The calls and pushes that both Wiber and the rival offer. docs/reference/app-port.md describes them.
 
 export interface Publication {
   data: string;

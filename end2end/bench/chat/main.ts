@@ -1,5 +1,5 @@
-// `./dev bench chat`: many people chat on Wiber, and on Socket.IO with PostgreSQL. docs/performance.md describes the
-// method. The exit code is 1 if a check fails, and 2 if the benchmark cannot start.
+// `./dev bench chat`: many people chat on Wiber, and on Socket.IO with PostgreSQL. docs/reference/performance.md
+// describes the method. The exit code is 1 if a check fails, and 2 if the benchmark cannot start.
 import { writeFileSync } from 'node:fs';
 import { constants } from 'node:os';
 import { Chat } from './chat.ts';

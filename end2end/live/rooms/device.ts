@@ -1,5 +1,5 @@
-// A user's device, which keeps its list and its messages as docs/app-port.md tells an application to. Unlike an
-// application, it also keeps trying to subscribe to the rooms that it may not read.
+// A user's device, which keeps its list and its messages as docs/reference/app-port.md tells an application to. Unlike
+// an application, it also keeps trying to subscribe to the rooms that it may not read.
 import type { SubscribedContext, Subscription } from 'centrifuge';
 import type { Rig } from '../rig.ts';
 import type { Ledger } from './ledger.ts';

@@ -1,6 +1,6 @@
 """Plays the same calls against nats-server and a one-node Wiber cluster, and compares answers, deliveries and state.
 
-Exits with 1 if the servers differ in a way that rules.py does not list, or if docs/nats.md lacks a rule.
+Exits with 1 if the servers differ in a way that rules.py does not list, or if docs/reference/nats.md lacks a rule.
 """
 
 import argparse
@@ -104,7 +104,7 @@ def main() -> int:
         agree = asyncio.run(run(options, (theirs, ours)))
     missing = [] if options.against_itself else undocumented()
     for name in missing:
-        print(f"docs/nats.md has no table row for the rule `{name}`")
+        print(f"docs/reference/nats.md has no table row for the rule `{name}`")
     return 0 if agree and not missing else 1
 
 

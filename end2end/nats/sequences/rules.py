@@ -1,5 +1,5 @@
-"""The deliberate differences between Wiber and nats-server. Each rule needs a table row in docs/nats.md with its
-name and its reason.
+"""The deliberate differences between Wiber and nats-server. Each rule needs a table row in docs/reference/nats.md
+with its name and its reason.
 """
 
 import operator
@@ -11,7 +11,7 @@ from typing import Any
 
 from differences import OUTCOME, Difference
 
-DOCS = Path(__file__).resolve().parents[3] / "docs" / "nats.md"
+DOCS = Path(__file__).resolve().parents[3] / "docs/reference/nats.md"
 
 
 @dataclass(frozen=True)
@@ -131,6 +131,6 @@ def is_listed(difference: Difference, transcript: list[str]) -> bool:
 
 
 def undocumented() -> list[str]:
-    """Returns the names of the rules that have no table row in docs/nats.md."""
+    """Returns the names of the rules that have no table row in docs/reference/nats.md."""
     rows = [line for line in DOCS.read_text().splitlines() if line.startswith("|")]
     return sorted({rule.name for rule in RULES if not any(f"`{rule.name}`" in row for row in rows)})

@@ -1,5 +1,6 @@
 //! The `JetStream` logic that the NATS port and the broker's own tasks share: the configurations of streams and
-//! consumers, and the conversion of a NATS message into a record. `docs/nats.md` describes the behaviour for users.
+//! consumers, and the conversion of a NATS message into a record. `docs/reference/nats.md` describes the behaviour for
+//! users.
 
 pub mod acks;
 pub(crate) mod advisory;

@@ -1,4 +1,4 @@
-//! Decides what a client may do, without I/O. `docs/security.md` lists the rights and what each one allows.
+//! Decides what a client may do, without I/O. `docs/operate/security.md` lists the rights and what each one allows.
 
 mod subjects;
 

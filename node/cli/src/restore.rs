@@ -252,7 +252,7 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
     );
     text += &gap_line(&gap);
     text += "later removals of users are undone, so their tokens work again: when the nodes run, repeat any later \
-             `wiber users remove` and `wiber users erase` (docs/recovery.md#removed-users)\n";
+             `wiber users remove` and `wiber users erase` (docs/operate/recovery.md#removed-users)\n";
     if gap.format >= wiber_protocol::chat::op::PARTICIPANTS_FORMAT {
         text += "later deletions of messages, removals from rooms and blocks are undone, too\n";
     }
@@ -286,7 +286,7 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
                 .iter()
                 .any(|node| node.id != own.id && is_elsewhere(node))
         {
-            text += "start this machine first; on the others, run `wiber-node --rebuild --prepare` as docs/install.md says, or give them empty volumes\n";
+            text += "start this machine first; on the others, run `wiber-node --rebuild --prepare` as docs/start/install.md says, or give them empty volumes\n";
             return print(&(text + &last_steps(options))).map(drop);
         }
         return print(

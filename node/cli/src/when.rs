@@ -15,7 +15,7 @@ const INVALID_DUE_TIME_ERROR: &str = "expected a time such as '2026-11-27 14:38'
 /// types `--at 9` does not mean a Unix time.
 const MIN_DUE_US: i64 = 1_000_000_000_000_000;
 
-/// Parses a point in time; `docs/cli.md` lists the forms. Returns microseconds since the Unix epoch.
+/// Parses a point in time; `docs/topics/cli.md` lists the forms. Returns microseconds since the Unix epoch.
 pub(crate) fn parse_since(text: &str) -> Result<i64, &'static str> {
     parse_time_at(text, &Local::now())
 }

@@ -1,4 +1,4 @@
-//! Declares, lists, pauses and deletes schedules (`docs/schedules.md`).
+//! Declares, lists, pauses and deletes schedules (`docs/jobs/schedules.md`).
 
 mod error;
 

@@ -1,4 +1,4 @@
-//! Reads one line of an import. `docs/moving-chats.md` has the form.
+//! Reads one line of an import. `docs/chat/moving-chats.md` has the form.
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde::{Deserialize, Deserializer, de::DeserializeOwned, de::Error as _};

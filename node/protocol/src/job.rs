@@ -1,5 +1,5 @@
 //! The types that describe the individual jobs of a queue. They are used from log format 5 on
-//! (`docs/work-reference.md`).
+//! (`docs/reference/jobs.md`).
 //!
 //! An id can be reused, and then refers to the newest job with that id. A *serial* is a number that identifies one job
 //! of a queue permanently.

@@ -1,4 +1,4 @@
-//! The JSON types that describe queues and the states of a group's jobs (`docs/work.md`).
+//! The JSON types that describe queues and the states of a group's jobs (`docs/jobs/work.md`).
 
 mod code;
 

@@ -1,4 +1,4 @@
-//! The documents about the lanes of a group (`docs/work-reference.md`).
+//! The documents about the lanes of a group (`docs/reference/jobs.md`).
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! How well a group is getting through its jobs, and the problems that need an operator (`docs/monitoring.md`).
+//! How well a group is getting through its jobs, and the problems that need an operator (`docs/operate/monitoring.md`).
 
 use serde::{Deserialize, Serialize};
 

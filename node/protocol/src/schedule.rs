@@ -1,5 +1,5 @@
-//! Schedules, which publish a message at regular times (`docs/schedules.md`): their documents, and their records in the
-//! log.
+//! Schedules, which publish a message at regular times (`docs/jobs/schedules.md`): their documents, and their records
+//! in the log.
 //!
 //! The state machine uses no calendar and no time zone. The node that writes a record computes the next time, and puts
 //! it into the record. All times are cluster times, in milliseconds since the Unix epoch.

@@ -1,4 +1,4 @@
-//! Changes to streams and their consumers (`docs/nats.md`). Each change is a record in the stream's topic.
+//! Changes to streams and their consumers (`docs/reference/nats.md`). Each change is a record in the stream's topic.
 //!
 //! A *stream* is a topic that stores the NATS messages of some subjects. A message's subject is the key of its record,
 //! and its sequence is the offset. A *consumer* tracks which messages were delivered and acknowledged.

@@ -1,4 +1,4 @@
-//! The documents of job queues (`docs/work.md`): the settings of a group, and the answers to workers.
+//! The documents of job queues (`docs/jobs/work.md`): the settings of a group, and the answers to workers.
 
 use std::ops::Range;
 

@@ -47,7 +47,7 @@ def run(*command: str) -> str:
 
 
 def blocks(page: str) -> list[tuple[str, str]]:
-    return re.findall(r"^```(\w+)\n(.*?)^```", (ROOT / "docs" / page).read_text(), re.DOTALL | re.MULTILINE)
+    return re.findall(r"^```(\w+)\n(.*?)^```", (ROOT / "docs/jobs" / page).read_text(), re.DOTALL | re.MULTILINE)
 
 
 @with_django

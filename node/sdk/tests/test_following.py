@@ -1,4 +1,4 @@
-"""Long-running programs adapt to the changes that docs/following.md lists, or end with an error."""
+"""Long-running programs adapt to the changes that docs/operate/following.md lists, or end with an error."""
 
 import os
 import re

@@ -27,15 +27,15 @@ PREPARATIONS = {
 }
 #: A page with both languages runs once for each, because their examples use the same queues.
 PAGES = {
-    "docs/first-messages.md": PREPARATIONS["python"],
-    "docs/tutorial.md python": "",
-    "docs/tutorial.md ts": "",
-    "docs/work.md python": PREPARATIONS["python"] + "\nwiber up &",
-    "docs/work.md ts": PREPARATIONS["npm"] + "\nnpx wiber up &",
-    "docs/celery.md": PREPARATIONS["python"] + "\nwiber up &",
-    "docs/bullmq.md": PREPARATIONS["npm"] + "\nnpx wiber up &",
-    "docs/python.md": PREPARATIONS["python"] + "\nwiber up &",
-    "docs/typescript.md": PREPARATIONS["npm"] + "\nnpx wiber up &",
+    "docs/start/first-messages.md": PREPARATIONS["python"],
+    "docs/jobs/tutorial.md python": "",
+    "docs/jobs/tutorial.md ts": "",
+    "docs/jobs/work.md python": PREPARATIONS["python"] + "\nwiber up &",
+    "docs/jobs/work.md ts": PREPARATIONS["npm"] + "\nnpx wiber up &",
+    "docs/jobs/celery.md": PREPARATIONS["python"] + "\nwiber up &",
+    "docs/jobs/bullmq.md": PREPARATIONS["npm"] + "\nnpx wiber up &",
+    "docs/jobs/python.md": PREPARATIONS["python"] + "\nwiber up &",
+    "docs/jobs/typescript.md": PREPARATIONS["npm"] + "\nnpx wiber up &",
 }
 
 
@@ -70,9 +70,9 @@ def blocks_of(page: str) -> list[tuple[str, str]]:
     """Returns the language and the text of each block to run."""
     path, _, only = page.partition(" ")
     text = (ROOT / path).read_text()
-    if path == "docs/tutorial.md":
+    if path == "docs/jobs/tutorial.md":
         text = text.split("## The same in TypeScript\n")[only == "ts"]
-    if path == "docs/work.md":
+    if path == "docs/jobs/work.md":
         # Skip the section "Other workers". The tests of the gateway and of the command already cover it.
         text = text[: text.index("## Other workers\n")] + (SDK / "tests/work-checks.md").read_text()
     return [
@@ -86,7 +86,7 @@ def follow(page: str) -> None:
     for command in PAGES[page].splitlines():
         run(command, ["Wiber: http"] if command.endswith("wiber up &") else [])
     run_blocks(page)
-    if page.startswith("docs/work.md"):
+    if page.startswith("docs/jobs/work.md"):
         # Run `steps.md` in the same test as `work.md`. Reusing the installation and the cluster saves most of the time
         # that a separate test would need.
         run_blocks(page.replace("work.md", "steps.md"))

@@ -25,7 +25,7 @@ RELEASES: list[str] = re.findall(r'^library_releases="(.*)"', _TRIALS, re.MULTIL
 VERSION_0_4_0 = "75adc23c"
 #: The differences that are allowed from any release, as the starts of their lines.
 ALLOWED = (
-    # These modules define the nodes' log entries and frames, which are unstable according to docs/upgrade.md.
+    # These modules define the nodes' log entries and frames, which are unstable according to docs/operate/upgrade.md.
     *(f"wiber_client::protocol::{module}::" for module in ("job_op", "record", "rpc", "upkeep", "work_op")),
     # Allow new fields in this type. It mirrors `/status`, which has gained keys in each release. It is also in the
     # unstable module, and no library function accepts or returns it. The fields that were already released are still

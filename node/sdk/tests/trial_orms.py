@@ -1,4 +1,4 @@
-"""Checks the types of the recipes in docs/outbox.md, and runs them with the real ORMs. `./dev frameworks` runs it."""
+"""Checks the types of the recipes in docs/jobs/outbox.md, and runs them with the real ORMs: `./dev frameworks`."""
 
 import os
 import re
@@ -92,7 +92,7 @@ def test_a_job_exists_exactly_if_its_transaction_commits(orm: str, postgres: Pos
     def run(*command: str | Path, **variables: str) -> None:
         subprocess.run(command, cwd=folder, env=os.environ | variables, check=True, timeout=3 * PATIENCE)
 
-    [recipe] = re.findall(rf"^\| {orm} \| `(.*)` \|$", (ROOT / "docs/outbox.md").read_text(), re.MULTILINE)
+    [recipe] = re.findall(rf"^\| {orm} \| `(.*)` \|$", (ROOT / "docs/jobs/outbox.md").read_text(), re.MULTILINE)
     opening, transaction = ORMS[orm]
     (folder / "app.mts").write_text(PROGRAM % (opening, recipe, transaction))
     if orm == "Prisma":

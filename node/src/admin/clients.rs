@@ -44,7 +44,7 @@ pub(crate) fn routes(ports: Arc<dyn Ports>) -> Router {
 }
 
 async fn read<T: DeserializeOwned>(headers: &HeaderMap, body: Body) -> Result<T, Refusal> {
-    let bytes = large_json_body(headers, body, "see docs/http.md", MAX_BODY_BYTES).await?;
+    let bytes = large_json_body(headers, body, "see docs/reference/http.md", MAX_BODY_BYTES).await?;
     serde_json::from_slice(&bytes).map_err(|error| (StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))
 }
 

@@ -1,4 +1,4 @@
-//! `JetStream`: streams, consumers and key-value buckets for NATS clients (`docs/nats.md`).
+//! `JetStream`: streams, consumers and key-value buckets for NATS clients (`docs/reference/nats.md`).
 //!
 //! Every node serves its own clients. It submits their messages and changes to the log (`ingress.rs`, `pipeline.rs`),
 //! answers requests from its own state (`api/`), and delivers messages from its own log (`consumer/`).

@@ -1,4 +1,5 @@
-//! Tests the line protocol: sends raw bytes to a real node and checks that the answers are as in `docs/protocol.md`.
+//! Tests the line protocol: sends raw bytes to a real node and checks that the answers are as in
+//! `docs/reference/protocol.md`.
 
 #[cfg(target_os = "linux")]
 mod channels;

@@ -1,4 +1,5 @@
-//! Runs the examples of `docs/protocol.md`. All examples use the same node. Each example has its own connection.
+//! Runs the examples of `docs/reference/protocol.md`. All examples use the same node. Each example has its own
+//! connection.
 //!
 //! The test sends the lines that start with `>` and expects the lines that start with `<`. In an expected line, `…`
 //! stands for any text. The lines between two commands may arrive in any order, because a record can arrive before or
@@ -6,7 +7,7 @@
 
 use crate::support::{cluster::Cluster, conn::Conn};
 
-const DOCUMENT: &str = include_str!("../../../docs/protocol.md");
+const DOCUMENT: &str = include_str!("../../../docs/reference/protocol.md");
 const CODE_FENCE: &str = "```";
 
 /// Returns whether `line` matches `pattern`. Each `…` in the pattern matches any text.

@@ -12,7 +12,7 @@
 //! - [`clock_sync`] computes cluster time and the error bound of this node's reading.
 //! - [`phi`] computes how strongly a silent peer is suspected to have failed.
 //!
-//! `docs/time.md` gives the reasons.
+//! `docs/topics/time.md` gives the reasons.
 //!
 //! Variables name three clocks, all in nanoseconds: `mono` is a process's monotonic clock, `wall` is the machine's time
 //! of day, and `cluster` is the time that the nodes share. An offset is *the other clock minus this clock*.

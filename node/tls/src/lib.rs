@@ -1,5 +1,5 @@
 //! TLS and passwords for the connections of Wiber. The client library, the node, the gateway and the commands share this
-//! crate. `docs/security.md` describes what it protects.
+//! crate. `docs/operate/security.md` describes what it protects.
 
 mod connector;
 mod credentials;

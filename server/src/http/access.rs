@@ -3,7 +3,7 @@
 //! 1. [`source`] rejects requests of other sites' pages, and decides whether the request needs a token.
 //! 2. [`credentials`] finds the token. [`login`] exchanges a token for a cookie.
 //! 3. The token must have the role with which the route was added to [`crate::openapi::Routes`]. The table in
-//!    `docs/rights.md` states the same roles, and a test checks each of its cells.
+//!    `docs/reference/rights.md` states the same roles, and a test checks each of its cells.
 //!
 //! Rendering a page calls server functions without a request of their own. [`restricted`] checks those calls.
 

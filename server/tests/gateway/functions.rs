@@ -12,7 +12,7 @@ use crate::{
     topics::call,
 };
 
-const MANUAL: &str = include_str!("../../../docs/http.md");
+const MANUAL: &str = include_str!("../../../docs/reference/http.md");
 const JAVA_ACCEPT_HEADER: [(&str, &str); 1] =
     [("accept", "text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2")];
 

@@ -1,5 +1,5 @@
-//! Runs the `curl` commands in `docs/http.md`, and compares each answer with the line after the command. In this line,
-//! `…` stands for any text. In a command, `$R` stands for the last receipt.
+//! Runs the `curl` commands in `docs/reference/http.md`, and compares each answer with the line after the command. In
+//! this line, `…` stands for any text. In a command, `$R` stands for the last receipt.
 
 use wiber_testkit::{TIMEOUT, wait_for};
 
@@ -9,7 +9,7 @@ use crate::{
     http::send_request,
 };
 
-const DOCUMENT: &str = include_str!("../../../docs/http.md");
+const DOCUMENT: &str = include_str!("../../../docs/reference/http.md");
 
 /// Splits a command into words like a shell. Supports single quotes, but no double quotes.
 fn words(command: &str) -> Vec<String> {
@@ -26,7 +26,7 @@ fn words(command: &str) -> Vec<String> {
 }
 
 /// Sends the request of a curl command and returns the body of the answer. Supports only the options that
-/// `docs/http.md` uses.
+/// `docs/reference/http.md` uses.
 fn run(home: &TestGateway, command: &str) -> String {
     let mut words = words(command).into_iter();
     assert_eq!(words.next().as_deref(), Some("curl"));

@@ -1,4 +1,4 @@
-//! Tests workers over HTTP and WebSockets with a real node. Also runs the example workers in `docs/work.md`.
+//! Tests workers over HTTP and WebSockets with a real node. Also runs the example workers in `docs/jobs/work.md`.
 
 use std::{path::Path, process::Command};
 
@@ -323,13 +323,13 @@ fn a_waiting_pull_gets_the_job_of_a_member_that_hangs() {
     assert_eq!(pull(&home)["delivery"], 2);
 }
 
-/// Runs the example worker below `heading` in `docs/work.md`. The worker must process one job published before it
+/// Runs the example worker below `heading` in `docs/jobs/work.md`. The worker must process one job published before it
 /// starts, and one published afterwards.
 fn check_worker(heading: &str, interpreter: &str) {
     let mut home = TestGateway::without_gateway(1);
     home.cluster.open_nats_ports();
     home.start_real_nodes(&[]);
-    let (_, section) = include_str!("../../../docs/work.md")
+    let (_, section) = include_str!("../../../docs/jobs/work.md")
         .split_once(&format!("### {heading}\n"))
         .unwrap();
     let (_, code) = section.split("```").nth(1).unwrap().split_once('\n').unwrap();

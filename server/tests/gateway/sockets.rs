@@ -326,7 +326,7 @@ fn a_slow_reader_misses_no_line_of_a_burst() {
     }
 }
 
-/// `docs/http.md` promises that the connection is closed after a message over the size limit.
+/// `docs/reference/http.md` promises that the connection is closed after a message over the size limit.
 #[test]
 fn a_message_over_the_limit_is_refused_and_ends_the_connection() {
     let home = real_node("");

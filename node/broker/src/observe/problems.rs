@@ -1,4 +1,4 @@
-//! The table of all problems that a group can have (`docs/monitoring.md`).
+//! The table of all problems that a group can have (`docs/operate/monitoring.md`).
 //!
 //! A problem can be reported in two ways: to people as a [`Harm`], and to alerting systems as a metrics label. The two
 //! deliberately have different conditions. A harm appears only after the problem has lasted for a while, and can be

@@ -436,7 +436,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if let Some(committed) = self.committed().filter(|committed| last < Some(committed.index)) {
             return Err(io::Error::other(format!(
                 "refused to delete committed log entries after {last:?} (the last one is {}): the leader has another \
-                 history of committed entries; see \"Two histories\" in docs/recovery.md",
+                 history of committed entries; see \"Two histories\" in docs/operate/recovery.md",
                 committed.index
             )));
         }

@@ -128,7 +128,7 @@ impl StateMachine {
                 format!(
                     "{}. This is a bug in Wiber. If every node stops at this entry, stop them all, copy their data folders, \
                      and start one with --force-new-cluster --give-up-entry {index}, which deletes this log entry and all \
-                     later ones; see \"An entry that stops every node\" in docs/recovery.md",
+                     later ones; see \"An entry that stops every node\" in docs/operate/recovery.md",
                     text.unwrap_or("a panic")
                 )
             }

@@ -1,4 +1,4 @@
-//! A user's operations on NATS subjects, streams and consumers. `docs/nats.md` has the table of rights.
+//! A user's operations on NATS subjects, streams and consumers. `docs/reference/nats.md` has the table of rights.
 //!
 //! [`Session::streams`] confirms that this node has caught up with the leader. [`Streams`] then opens a stream after
 //! checking one right, and each method of the stream checks any further rights that it needs. Changes go through

@@ -10,8 +10,8 @@ const MANIFESTS: &str = concat!(
     include_str!("../../../../config/kubernetes-restore.yaml")
 );
 const GATEWAYS: &str = include_str!("../../../../config/kubernetes-app.yaml");
-const MANUAL: &str = include_str!("../../../../docs/kubernetes.md");
-const SIZING: &str = include_str!("../../../../docs/performance.md");
+const MANUAL: &str = include_str!("../../../../docs/operate/kubernetes.md");
+const SIZING: &str = include_str!("../../../../docs/reference/performance.md");
 
 fn object(kind: &str) -> Value {
     let mut all =

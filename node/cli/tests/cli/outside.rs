@@ -11,7 +11,7 @@ fn the_examples_of_the_manual_work_outside_the_workspace() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let example = fs::read_to_string(root.join("node/client/examples/hello.rs")).unwrap();
     assert!(
-        fs::read_to_string(root.join("docs/rust.md"))
+        fs::read_to_string(root.join("docs/topics/rust.md"))
             .unwrap()
             .contains(&example)
     );
@@ -26,7 +26,7 @@ fn the_examples_of_the_manual_work_outside_the_workspace() {
     let (_, worker) = include_str!("../../../client/examples/worker.rs")
         .split_once('\n')
         .unwrap();
-    assert!(include_str!("../../../../docs/work.md").contains(worker));
+    assert!(include_str!("../../../../docs/jobs/work.md").contains(worker));
     fs::write(project.path().join("src/bin/worker.rs"), worker).unwrap();
     fs::write(project.path().join("src/main.rs"), example).unwrap();
     fs::write(project.path().join("Cargo.toml"), manifest).unwrap();

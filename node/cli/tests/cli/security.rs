@@ -1,4 +1,4 @@
-//! Tests `tls:` and `users:` on real processes, with the example configuration of `docs/rights.md`.
+//! Tests `tls:` and `users:` on real processes, with the example configuration of `docs/reference/rights.md`.
 
 mod audit;
 mod certificates;
@@ -18,13 +18,13 @@ use wiber_client::{Connector, Credentials};
 
 use crate::cluster::{Cluster, Process, TIMEOUT, wait_for};
 
-const RIGHTS_DOCUMENT: &str = include_str!("../../../../docs/rights.md");
+const RIGHTS_DOCUMENT: &str = include_str!("../../../../docs/reference/rights.md");
 /// With this setting, the nodes do not trust the tests' connections, although the tests run on the nodes' machine.
 const DISTRUST_LOOPBACK: &str = ", trust_loopback: false";
 
 impl Cluster {
-    /// Creates certificates, and configures TLS and the example users from `docs/rights.md`. `switches` is appended to
-    /// the `tls` setting, for example `, trust_loopback: false`.
+    /// Creates certificates, and configures TLS and the example users from `docs/reference/rights.md`. `switches` is
+    /// appended to the `tls` setting, for example `, trust_loopback: false`.
     fn enable_tls_and_users(&self, switches: &str) {
         self.stdout_of(&["certs"]);
         let users = RIGHTS_DOCUMENT.lines().filter_map(|line| {

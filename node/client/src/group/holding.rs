@@ -1,5 +1,5 @@
 //! Makes the node extend the deadlines of a worker's jobs. The worker cannot reliably extend them itself, because a
-//! handler can block the threads that would send the extensions (`docs/work-reference.md`).
+//! handler can block the threads that would send the extensions (`docs/reference/jobs.md`).
 //!
 //! The node cannot distinguish a blocking handler from a frozen process. So the worker confirms each job on arrival,
 //! and the node redelivers unconfirmed jobs to another worker.

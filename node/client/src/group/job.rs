@@ -1,5 +1,5 @@
 //! Single jobs of a queue: enqueue them, read their details, wait for them, retry and cancel them
-//! (`docs/work-reference.md`).
+//! (`docs/reference/jobs.md`).
 
 mod enqueue;
 mod older;

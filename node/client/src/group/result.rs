@@ -1,4 +1,4 @@
-//! Job results that are stored as ordinary messages (`docs/protocol.md`).
+//! Job results that are stored as ordinary messages (`docs/reference/protocol.md`).
 //!
 //! A header on the job requests a result. When the worker finishes the job, it stores the result as a message in
 //! `results.<topic>`. That message has the job's id as its key, and a time to live.

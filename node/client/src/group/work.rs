@@ -1,4 +1,4 @@
-//! Job queues: set up a group, take its records, and answer each by its receipt (`docs/work.md`).
+//! Job queues: set up a group, take its records, and answer each by its receipt (`docs/jobs/work.md`).
 //!
 //! All of this needs log format 3. An older cluster switches at the first request, once every node is upgraded.
 

@@ -1,4 +1,4 @@
-//! `wiber-lessons` records the lessons of `docs/lessons.md`. It runs real nodes in the simulator, and uses the
+//! `wiber-lessons` records the lessons of `docs/start/lessons.md`. It runs real nodes in the simulator, and uses the
 //! gateway's code to turn their reports into frames.
 
 mod client;

@@ -1,5 +1,5 @@
-//! Measures the `clocks` row of the results: how well three nodes agree on cluster time (`docs/time.md`) although their
-//! own clocks are wrong.
+//! Measures the `clocks` row of the results: how well three nodes agree on cluster time (`docs/topics/time.md`)
+//! although their own clocks are wrong.
 
 mod bounds;
 mod stamps;

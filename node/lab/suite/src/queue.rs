@@ -52,7 +52,7 @@ pub(super) struct QueueOptions {
     /// Give each retrying or sleeping job a key of its own, and keep the order of keys
     #[arg(long)]
     retrying_keys: bool,
-    /// How many jobs with results to send through a cluster that has the limits of docs/production.md
+    /// How many jobs with results to send through a cluster that has the limits of docs/operate/production.md
     #[arg(long, default_value_t = 10_000_000)]
     with_results: u64,
     /// The number of children of one parent

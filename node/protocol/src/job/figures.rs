@@ -1,5 +1,5 @@
-//! Counts and durations for each job name over the last day (`docs/monitoring.md`). Dates are milliseconds since the
-//! Unix epoch.
+//! Counts and durations for each job name over the last day (`docs/operate/monitoring.md`). Dates are milliseconds
+//! since the Unix epoch.
 //!
 //! The state machine (`apply`) uses the constants of this file, so they are part of log format 5.
 

@@ -1,4 +1,4 @@
-//! The documents about the steps, the progress and the children of a job (`docs/steps.md`).
+//! The documents about the steps, the progress and the children of a job (`docs/jobs/steps.md`).
 //!
 //! The state machine (`apply`) enforces the limits in this file, so they are part of log format 5.
 

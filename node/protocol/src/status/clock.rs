@@ -1,4 +1,5 @@
-//! The clock section of a node's status: the machine's clock, cluster time and the Lamport clock (`docs/time.md`).
+//! The clock section of a node's status: the machine's clock, cluster time and the Lamport clock
+//! (`docs/topics/time.md`).
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Parses `RECORD`, `MSG` and `HISTORY` lines as `docs/protocol.md` describes them.
+//! Parses `RECORD`, `MSG` and `HISTORY` lines as `docs/reference/protocol.md` describes them.
 
 use serde_json::Value;
 

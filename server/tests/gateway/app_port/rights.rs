@@ -1,10 +1,10 @@
-//! Tests that the gateway enforces the tables of rights in `docs/app-port.md`.
+//! Tests that the gateway enforces the tables of rights in `docs/reference/app-port.md`.
 
 use serde_json::{Value, json};
 
 use super::rig::{ALL_RIGHTS, CONVERSATION_TOPIC, Rig, User, caps, claims, jwt, now_s, signed_with, token};
 
-const DOCUMENT: &str = include_str!("../../../../docs/app-port.md");
+const DOCUMENT: &str = include_str!("../../../../docs/reference/app-port.md");
 const NO_LIMIT_OPTIONS: [&str; 2] = ["--app-limit", "messages=100000,reads=100000,sockets=1000"];
 
 /// Finds the table whose first column is titled `name`. Returns its header and its rows.

@@ -9,7 +9,7 @@ use crate::{
     socket::upgrade,
 };
 
-const DOCUMENT: &str = include_str!("../../../../docs/rights.md");
+const DOCUMENT: &str = include_str!("../../../../docs/reference/rights.md");
 const ROLE_COLUMNS: [Option<&str>; 4] = [None, Some("look"), Some("publish"), Some("operate")];
 /// Valid arguments for every server function.
 const ARGUMENTS: &str = r#"{"convo":"t","message":"m","count":1,"node":"n1","id":"n1","action":"stop"}"#;

@@ -1,4 +1,4 @@
-//! The requests that a running handler sends with its job's receipt (`docs/steps.md`). They store a step, report
+//! The requests that a running handler sends with its job's receipt (`docs/jobs/steps.md`). They store a step, report
 //! progress, or wait for a signal or for child jobs.
 //!
 //! A request whose answer was lost can simply be sent again, because the cluster identifies a step by its name and a

@@ -163,7 +163,7 @@ fn slowest_failover(round_trip_ms: u64, fail: impl Fn(&Host)) -> Duration {
     slowest
 }
 
-/// Checks the failover times that `docs/operations.md` states in the section "Several cities".
+/// Checks the failover times that `docs/operate/operations.md` states in the section "Several cities".
 #[test]
 fn a_failed_leader_in_another_city_is_replaced_in_time() {
     for round_trip_ms in [150, 300] {

@@ -12,7 +12,7 @@ use wiber_protocol::line::JobReply;
 use super::{PROBES, QueueOptions, ask, connect, counts, job_sender, memory_mb, work};
 use crate::{cluster::Cluster, conn::Conn, print_line};
 
-/// The limits that `docs/production.md` recommends.
+/// The limits that `docs/operate/production.md` recommends.
 pub(super) const LIMITS: &str = "limits: { max_topics: 200000, max_tracked_records: 2000000, max_delayed_records: 100000, max_ended_jobs: 1000000 }\n";
 const KEPT_JOBS: u64 = 1_000_000;
 const MAX_FIND_MS: f64 = 5.0;

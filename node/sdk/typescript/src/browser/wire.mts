@@ -1,4 +1,4 @@
-/** The documents of the port for users (`docs/app-port.md`). */
+/** The documents of the port for users (`docs/reference/app-port.md`). */
 
 import type { Message, Participant, Row, Settings } from "./types.mjs";
 

@@ -9,7 +9,8 @@ use super::{BUCKET, KEYS, NANOS_PER_MS, Program};
 use crate::{count::Count, say};
 
 const HEARTBEAT_MS: u64 = 100;
-/// The longest that an update may stay undelivered while heartbeats keep arriving. `docs/nats.md` promises two seconds.
+/// The longest that an update may stay undelivered while heartbeats keep arriving. `docs/reference/nats.md` promises
+/// two seconds.
 const MAX_STALENESS_US: u64 = 2_000_000 + 2 * HEARTBEAT_MS * 1_000;
 /// The watcher disconnects from a node that has sent nothing for this long.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);

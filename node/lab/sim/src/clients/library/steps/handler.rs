@@ -1,4 +1,5 @@
-//! One run of a job handler. It is built from the Rust library's primitives, as described in `docs/protocol.md`.
+//! One run of a job handler. It is built from the Rust library's primitives, as described in
+//! `docs/reference/protocol.md`.
 //!
 //! A job's data determines its steps and children, so they are the same in every run. Before each write, the worker can
 //! fail, crash, or stall until its receipt is stale.
