@@ -1,4 +1,4 @@
-// Uses the example chat that docs/chat.md explains.
+// Uses the example chat that docs/chat/chat.md explains.
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, type Page, type WebSocketRoute } from '@playwright/test';
@@ -12,7 +12,7 @@ import { expectNoSidewaysScroll, violations } from '../fixtures/looks.ts';
 import { processesBelow } from '../fixtures/processes.ts';
 import { NGINX, startAppNginx } from '../fixtures/proxies.ts';
 
-const GUIDE = readFileSync(join(ROOT, 'docs/chat.md'), 'utf8');
+const GUIDE = readFileSync(join(ROOT, 'docs/chat/chat.md'), 'utf8');
 
 /** A device's connection, which a test can cut. */
 class Network {
@@ -89,7 +89,8 @@ test('on phones, people talk in a group, react, delete and block, and a device t
   await fresh.page.close();
   await bob.press('Details');
   await bob.press('Leave the group');
-  await expect(bob.chats).toHaveCount(0);
+  // The news may empty the list before the answer arrives, after which the page goes back to the list by itself.
+  await expect(bob.page.locator('#no-chats')).toBeVisible();
 
   await bob.startConversation('ada');
   await bob.write('Leave me out');
