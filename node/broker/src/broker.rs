@@ -130,6 +130,7 @@ impl Broker {
     /// Returns the replica, or the reason why this node does not serve clients now.
     pub(crate) fn serving_replica(&self) -> Result<Arc<Replica>, Unavailable> {
         let replica = self.replica.get().ok_or(Unavailable::NotLoaded)?;
+        replica.last_request.note();
         // While the write of the Lamport clock to disk hangs, a new record could get too low a Lamport time. So refuse
         // clients at once, without waiting for the node to be marked as out of service.
         let late = || {

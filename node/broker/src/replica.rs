@@ -7,6 +7,7 @@ pub(crate) mod disk_state;
 mod inspection;
 pub(crate) mod leader;
 pub(crate) mod read_failures;
+pub(crate) mod readers;
 
 use std::{
     sync::{Arc, atomic::AtomicBool},
@@ -52,6 +53,7 @@ pub struct Replica {
     pub(crate) watermarks: Arc<Watermarks>,
     pub(crate) deliveries: Arc<Deliveries>,
     pub(crate) local_members: Arc<LocalMembers>,
+    pub(crate) last_request: readers::LastRequest,
     pub(crate) read_failures: read_failures::ReadFailures,
     pub(crate) older_ids: Mutex<OlderIds>,
     /// When a majority last confirmed that this node has all committed entries. All requests that wait for a job reuse

@@ -49,7 +49,10 @@ const VERSION: u8 = 1;
 /// | 9 | and [`Request::MissingBackups`] |
 /// | 10 | and [`Request::Found`] |
 /// | 11 | and [`Request::ShortOfMemory`], [`Request::IsLocated`], [`PublishOutcome::NoMemory`] |
-pub const FRAMES: u32 = 11;
+/// | 12 | and [`Header::has_no_readers`] |
+pub const FRAMES: u32 = 12;
+/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Header::has_no_readers`].
+pub const READERS_FRAMES: u32 = 12;
 /// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::ShortOfMemory`] and
 /// [`PublishOutcome::NoMemory`].
 pub const MEMORY_FRAMES: u32 = 11;
@@ -79,6 +82,7 @@ pub const REPAIR_FRAMES: u32 = 5;
 pub const GRANTS_FRAMES: u32 = 5;
 const FLAG_RESPONSE: u8 = 1;
 const FLAG_TRACED: u8 = 2;
+const FLAG_NO_READERS: u8 = 4;
 /// Maximum size of a frame, in bytes. An append with a single entry always fits, because nodes write
 /// entries of a few MiB at most.
 pub const MAX_FRAME_BYTES: usize = 32 << 20;
@@ -98,6 +102,8 @@ pub struct Header {
     pub lamport: u64,
     /// Whether both nodes trace this RPC. The node that sends the request decides this.
     pub traced: bool,
+    /// In the answer to an append: no client of the sender waits for new entries, so commit notices may come later.
+    pub has_no_readers: bool,
 }
 
 /// The body of a frame.
@@ -123,7 +129,9 @@ impl Frame {
         let header = &self.header;
         let mut out = BytesMut::with_capacity(size + 64);
         out.put_u8(VERSION);
-        out.put_u8(response | if header.traced { FLAG_TRACED } else { 0 });
+        let traced = if header.traced { FLAG_TRACED } else { 0 };
+        let no_readers = if header.has_no_readers { FLAG_NO_READERS } else { 0 };
+        out.put_u8(response | traced | no_readers);
         out.put_u8(kind);
         out.put_u32_le(header.group.0);
         out.put_u128_le(header.cluster.map_or(0, |id| id.0));
@@ -146,7 +154,7 @@ impl Frame {
             return Err(DecodeError::unknown("frame version", version));
         }
         let flags = reader.u8("frame flags")?;
-        if flags & !(FLAG_RESPONSE | FLAG_TRACED) != 0 {
+        if flags & !(FLAG_RESPONSE | FLAG_TRACED | FLAG_NO_READERS) != 0 {
             return Err(DecodeError::unknown("frame flags", flags));
         }
         let kind = reader.u8("frame kind")?;
@@ -172,6 +180,7 @@ impl Frame {
                 rpc_id,
                 lamport,
                 traced,
+                has_no_readers: flags & FLAG_NO_READERS != 0,
             },
             body,
         })

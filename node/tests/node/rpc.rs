@@ -24,6 +24,7 @@ fn call(port: u16, from: RaftId, request: Request) -> Response {
         rpc_id: 1,
         lamport: 0,
         traced: false,
+        has_no_readers: false,
     };
     let body = Body::Request(request);
     let frame = Frame { header, body }.encode();

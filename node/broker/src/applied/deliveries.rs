@@ -78,6 +78,10 @@ impl Deliveries {
         }
     }
 
+    pub(crate) fn has_mailboxes(&self) -> bool {
+        !self.receivers.lock().is_empty()
+    }
+
     /// Sends each delivery of an applied entry to the mailbox of the task that requested it. If that mailbox is not on
     /// this node, stores the delivery in `recent`.
     pub(crate) fn dispatch_applied(&self, clock_ms: u64, deliveries: Vec<Delivery>) {

@@ -52,6 +52,10 @@ impl JobSignals {
         }
     }
 
+    pub(crate) fn has_waits(&self) -> bool {
+        !self.0.lock().sleeping.is_empty()
+    }
+
     pub(crate) fn wake_for_changes(&self, news: &JobWakeups) {
         if news.concerns_all {
             return self.wake_all();

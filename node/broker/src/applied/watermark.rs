@@ -206,6 +206,24 @@ impl Watermarks {
         PatternWatch::new(&self.patterns, patterns)
     }
 
+    /// Returns whether a task waits for a topic, a pattern, a job or the news.
+    pub(crate) fn is_watched(&self) -> bool {
+        if !self.patterns.lock().roots.is_empty()
+            || self.jobs.has_waits()
+            || self.conversations.changed.receiver_count() > 0
+        {
+            return true;
+        }
+        // Remove the topics that have lost their watchers, so that the next call does not pass them again.
+        let by_topic = &mut self.topics.lock().by_topic;
+        while let Some(first) = by_topic.first_entry()
+            && first.get().receiver_count() == 0
+        {
+            first.remove();
+        }
+        !by_topic.is_empty()
+    }
+
     /// Returns the argument of the last [`Self::advance`], or 0.
     pub(crate) fn announced(&self) -> u64 {
         *self.applied.borrow()

@@ -282,6 +282,7 @@ impl Broker {
             watermarks,
             deliveries,
             local_members,
+            last_request: crate::replica::readers::LastRequest::default(),
             read_failures: crate::replica::read_failures::ReadFailures::default(),
             older_ids: Mutex::default(),
             read_round: Mutex::default(),

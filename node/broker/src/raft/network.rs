@@ -296,7 +296,7 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
         let answers: BoxStream<'s, _> = if self.is_heartbeat {
             Box::pin(append_stream::send_appends(self, input, option.hard_ttl()))
         } else {
-            let appends = append_stream::without_replaced_notices(input);
+            let appends = append_stream::without_replaced_notices(input, self.link.has_readers());
             Box::pin(append_stream::send_appends(self, appends, self.append_timeout))
         };
         async move { Ok(answers) }.boxed()

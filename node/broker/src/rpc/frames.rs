@@ -45,6 +45,7 @@ impl LocalNode {
             rpc_id,
             lamport: self.lamport.tick(),
             traced,
+            has_no_readers: false,
         }
     }
 }

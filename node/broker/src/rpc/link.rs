@@ -131,6 +131,8 @@ struct LinkState {
     /// When a part of a large frame was last sent or received on this link.
     moved_at: Mutex<Instant>,
     disk_hangs: AtomicBool,
+    /// Whether a client of the peer waits for new entries, as far as this node knows.
+    has_readers: watch::Sender<bool>,
 }
 
 impl LinkState {
@@ -144,6 +146,11 @@ impl LinkState {
             Response::Append(_) | Response::History(_) => self.disk_hangs.store(false, Relaxed),
             _ => {}
         }
+    }
+
+    fn set_has_readers(&self, has_readers: bool) {
+        self.has_readers
+            .send_if_modified(|known| std::mem::replace(known, has_readers) != has_readers);
     }
 
     fn note_rtt(&self, rtt_us: u64) {
@@ -190,6 +197,7 @@ impl Link {
             measured_at: Mutex::new(Instant::now()),
             moved_at: Mutex::new(Instant::now()),
             disk_hangs: AtomicBool::new(false),
+            has_readers: watch::Sender::new(true),
         });
         let worker = Worker {
             shared: shared.clone(),
@@ -244,6 +252,16 @@ impl Link {
     /// Returns whether the peer's latest answers say that its disk hangs.
     pub(crate) fn disk_hangs(&self) -> bool {
         self.is_connected() && self.shared.disk_hangs.load(Relaxed)
+    }
+
+    /// Returns a receiver that reports whether a client of the peer waits for new entries.
+    pub(crate) fn has_readers(&self) -> watch::Receiver<bool> {
+        self.shared.has_readers.subscribe()
+    }
+
+    /// Notes that the peer has a reader, before its next answer to an append can say so.
+    pub(crate) fn note_reader(&self) {
+        self.shared.set_has_readers(true);
     }
 
     /// Returns a receiver that reports whether the peer's process runs, as far as this node knows.

@@ -17,6 +17,7 @@ fn header() -> Header {
         rpc_id: 99,
         lamport: 1234,
         traced: true,
+        has_no_readers: false,
     }
 }
 

@@ -156,6 +156,9 @@ impl Handlers {
         {
             return Err(Refusal::History(reason));
         }
+        if matches!(request, Request::ReadIndex | Request::FollowersRead { .. }) {
+            replica.note_reader_at(from);
+        }
         match request {
             Request::Heartbeat(append) => heartbeat(replica, append, from).await,
             // Deny the vote if the candidate lacks an entry that is known to be committed. It does not matter whether

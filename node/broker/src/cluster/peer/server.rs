@@ -6,14 +6,17 @@
 //! after this node's data folder was replaced, when peers still use its old ids. Discovery requests and hellos are
 //! exempt from this check.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicU32, Ordering::Relaxed},
+};
 
 use futures_util::{SinkExt, StreamExt};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use wiber_protocol::{
     event::{EventKind, Leg, RpcKind},
     ids::RaftId,
-    rpc::{Body, Frame, Header, Request, Response},
+    rpc::{Body, Frame, Header, READERS_FRAMES, Request, Response},
 };
 use wiber_state::mutant::{self, Mutant};
 
@@ -53,9 +56,16 @@ pub(crate) struct Server {
 /// Serves one peer's connection until it ends. Returns why it ended.
 pub(crate) async fn serve_connection(connection: Connection, server: Arc<Server>) -> String {
     let (answers, queue) = mpsc::channel(QUEUED_ANSWERS);
-    let writer = write_answers(connection.frames_out, queue, server.clone());
+    let peer_frames = AtomicU32::new(1);
+    let writer = write_answers(connection.frames_out, queue, server.clone(), &peer_frames);
     let (answers, first) = (AnswerQueue(answers), OnceLock::new());
-    let reader = read_requests(connection.frames_in, answers.clone(), server.clone(), &first);
+    let reader = read_requests(
+        connection.frames_in,
+        answers.clone(),
+        server.clone(),
+        &first,
+        &peer_frames,
+    );
     tokio::select! {
         biased;
         reason = reader => reason,
@@ -108,13 +118,13 @@ async fn read_requests(
     answers: AnswerQueue,
     server: Arc<Server>,
     first: &OnceLock<Header>,
+    peer_frames: &AtomicU32,
 ) -> String {
     let slots = Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS));
     // Passes appends to the engine. Dropping the queue tells the engine that no more appends will come.
     let mut append_queue = None;
     let mut registered: Option<InboundConnection> = None;
     let mut peer_format = None;
-    let mut peer_frames = 1;
     loop {
         let frame = match input.next().await {
             None => return "the peer closed the connection".to_owned(),
@@ -150,7 +160,7 @@ async fn read_requests(
         record_request(&header, &request, &server);
         if let Request::Hello(hello) = &request {
             peer_format = Some(hello.max_format);
-            peer_frames = hello.frames;
+            peer_frames.store(hello.frames, Relaxed);
         }
         // Remember the newest log format that the peer supports, from its `Hello`. Repeat that on each `History`
         // request, because broken connections can make this node mistake the peer for an older version.
@@ -186,6 +196,7 @@ async fn read_requests(
                     header.traced,
                 );
                 let answers = answers.clone();
+                let peer_frames = peer_frames.load(Relaxed);
                 crate::platform::runtime::spawn(async move {
                     let response = Response::Forward(compat::readable_reply(wait.await, peer_frames));
                     answers.send(header, kind, response).await;
@@ -281,11 +292,17 @@ fn record_request(header: &Header, request: &Request, server: &Server) {
     }
 }
 
-async fn write_answers(mut out: FramesOut, mut queue: mpsc::Receiver<Answer>, server: Arc<Server>) -> String {
+async fn write_answers(
+    mut out: FramesOut,
+    mut queue: mpsc::Receiver<Answer>,
+    server: Arc<Server>,
+    peer_frames: &AtomicU32,
+) -> String {
     while let Some(answer) = queue.recv().await {
         let mut next = Some(answer);
         while let Some(answer) = next {
-            if let Err(error) = out.feed(answer_frame(answer, &server).encode()).await {
+            let frame = answer_frame(answer, &server, peer_frames.load(Relaxed));
+            if let Err(error) = out.feed(frame.encode()).await {
                 return error.to_string();
             }
             next = queue.try_recv().ok();
@@ -297,14 +314,17 @@ async fn write_answers(mut out: FramesOut, mut queue: mpsc::Receiver<Answer>, se
     "the connection is over".to_owned()
 }
 
-fn answer_frame(answer: Answer, server: &Server) -> Frame {
+fn answer_frame(answer: Answer, server: &Server, peer_frames: u32) -> Frame {
     let Answer {
         request,
         kind,
         response,
     } = answer;
     let local = &server.local;
-    let header = local.header(Some(request.from), request.rpc_id, request.traced);
+    let mut header = local.header(Some(request.from), request.rpc_id, request.traced);
+    header.has_no_readers = kind == RpcKind::Append
+        && peer_frames >= READERS_FRAMES
+        && server.replica.get().is_some_and(|replica| !replica.has_readers());
     if request.traced && !matches!(response, Response::Refused(_)) {
         let rpc = frames::traced_message(kind, request.rpc_id, Leg::Response);
         let peer = server.names.name_of(request.from);

@@ -4,7 +4,10 @@ use std::{ops::ControlFlow, pin::pin, time::Duration};
 
 use futures_util::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 use wiber_protocol::rpc::Response;
 use wiber_state::mutant::{self, Mutant};
 
@@ -27,6 +30,7 @@ type Append = AppendEntriesRequest<TypeConfig>;
 /// The engine matches answers by log id, so it does not miss the answer to a dropped request.
 pub(super) fn without_replaced_notices(
     mut appends: impl Stream<Item = Append> + Unpin,
+    mut has_readers: watch::Receiver<bool>,
 ) -> impl Stream<Item = Append> {
     async_stream::stream! {
         let mut notices = CommitNotices::new();
@@ -43,12 +47,18 @@ pub(super) fn without_replaced_notices(
                     }
                     continue;
                 }
+                // Decide about the waiting notice again.
+                Ok(()) = has_readers.changed(), if waiting.is_some() => waiting.take(),
             };
             let Some(append) = next else { break };
-            waiting = None;
+            if waiting.take().is_some() {
+                // Cancel the timer, which would otherwise wake the node for nothing.
+                wait.set(sleep(Duration::ZERO));
+            }
+            let is_read = *has_readers.borrow_and_update();
             if !append.entries.is_empty() {
                 notices.register_append(Instant::now());
-            } else if let Some(until) = notices.register_notice(Instant::now()) {
+            } else if let Some(until) = notices.register_notice(Instant::now(), is_read) {
                 wait.as_mut().reset(until);
                 waiting = Some(append);
                 continue;

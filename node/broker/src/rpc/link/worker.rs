@@ -301,6 +301,9 @@ async fn read_answers(mut input: FramesIn, shared: Arc<LinkState>, local: Arc<Lo
             shared.note_rtt(local.clock.monotonic_us().saturating_sub(pending.sent_us));
         }
         shared.update_disk_hangs(&response);
+        if pending.kind == RpcKind::Append {
+            shared.set_has_readers(!frame.header.has_no_readers);
+        }
         drop(pending.reply.send(Ok(response)));
     }
 }
