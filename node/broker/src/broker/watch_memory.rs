@@ -16,6 +16,8 @@ use crate::{platform::runtime, replica::Replica, write::memory::level::Level};
 const PERIOD: Duration = Duration::from_secs(1);
 /// The period while memory is low but not short yet. A flood of new topics can take tens of megabytes in a second.
 const LOW_PERIOD: Duration = Duration::from_millis(100);
+/// While memory is ample and no entry is applied, only each of this many periods begins with a measurement.
+const IDLE_PERIODS: u32 = 5;
 
 impl Broker {
     /// Keeps the members' knowledge of this node's memory up to date. Runs forever, unless the machine has no gauge.
@@ -26,6 +28,7 @@ impl Broker {
         let replica = self.await_replica().await;
         let mut level = Level::Ample;
         loop {
+            let applied = replica.applied_index();
             let gauge = gauge.clone();
             // A measurement can fail for a moment, for example at the limit of open files. The last level then holds.
             if let Ok(Some(memory)) = runtime::blocking(move || gauge()).await {
@@ -45,7 +48,12 @@ impl Broker {
                 announce_shortage(&replica).await;
             }
             let period = if level == Level::Low { LOW_PERIOD } else { PERIOD };
-            replica.await_period(period).await;
+            for _ in 0..IDLE_PERIODS {
+                replica.await_period(period).await;
+                if level != Level::Ample || replica.applied_index() != applied {
+                    break;
+                }
+            }
         }
     }
 }

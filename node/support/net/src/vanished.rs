@@ -39,10 +39,7 @@ const SUSPECT_PERIOD: Duration = Duration::from_millis(250);
 /// After reading the socket table, pause for at least this multiple of the read's duration. This limits the CPU cost on
 /// a busy machine, where the table is long.
 const PAUSE_TO_READ_RATIO: u32 = 20;
-/// If the socket table has more sockets than this, reading it is expensive. It is then read only if the kernel's
-/// counters show unanswered packets.
-const SHORT_TABLE_SOCKETS: usize = 1_000;
-/// The socket table is read at least this often, even if it is long and the kernel's counters have not changed. The
+/// The socket table is read at least this often, even if the kernel's counters have not changed. The
 /// counters alone would miss a packet that could not be sent at all.
 const MAX_READ_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -138,10 +135,10 @@ impl ConnectionWatch {
     /// Checks the connections at regular intervals. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut has_suspects, mut has_warned) = (false, false);
-        // Set when the socket table was long and showed no unanswered packets, as `(the kernel's count of timeouts,
-        // time)`. The loop then skips the expensive read of the table until that count changes, or `MAX_READ_INTERVAL`
-        // has passed.
-        let mut calm: Option<(u64, Instant)> = None;
+        // Set while no packet is known to be unanswered, as `(the kernel's count of timeouts, time)`. The loop then skips
+        // the socket table until that count changes, or `MAX_READ_INTERVAL` has passed. Reading even a short table takes
+        // milliseconds, because the kernel walks all its hash buckets.
+        let mut calm = timeout_count().await.map(|count| (count, Instant::now()));
         loop {
             if std::mem::take(&mut has_suspects)
                 || timeout(CHECK_INTERVAL, self.suspected.notified()).await.is_ok()
@@ -151,27 +148,20 @@ impl ConnectionWatch {
             if self.open.lock().is_empty() {
                 continue;
             }
-            let timeouts = tokio::task::spawn_blocking(read_timeout_count)
-                .await
-                .ok()
-                .flatten();
+            let timeouts = timeout_count().await;
             if calm.is_some_and(|(known, at)| timeouts == Some(known) && at.elapsed() < MAX_READ_INTERVAL) {
                 continue;
             }
             let began = Instant::now();
             let read = tokio::task::spawn_blocking(unanswered_packets).await;
-            let mut sockets = 0;
             match read.map_err(io::Error::other).flatten() {
-                Ok((counts, all)) => {
-                    (has_suspects, sockets) = (self.close_vanished(&counts, Instant::now()), all);
-                }
+                Ok(counts) => has_suspects = self.close_vanished(&counts, Instant::now()),
                 Err(error) if !std::mem::replace(&mut has_warned, true) => {
                     tracing::warn!(target: "net", "cannot read /proc/self/net/tcp, so the connection of a failed machine may stay open for 15 minutes: {error}");
                 }
                 Err(_) => {}
             }
-            let is_calm = sockets > SHORT_TABLE_SOCKETS
-                && self.open.lock().values().all(|open| open.unanswered.is_none());
+            let is_calm = self.open.lock().values().all(|open| open.unanswered.is_none());
             calm = timeouts.filter(|_| is_calm).map(|count| (count, began));
             sleep((began.elapsed() * PAUSE_TO_READ_RATIO).clamp(SUSPECT_PERIOD, CHECK_INTERVAL)).await;
         }
@@ -198,9 +188,10 @@ fn canonical_address(address: SocketAddr) -> SocketAddr {
 }
 
 /// Returns how often this machine has retransmitted a packet after a timeout or sent a window probe. Returns `None` if the
-/// kernel does not report this. Blocks.
-fn read_timeout_count() -> Option<u64> {
-    sum_of_timeouts(&std::fs::read_to_string("/proc/self/net/netstat").ok()?)
+/// kernel does not report this.
+async fn timeout_count() -> Option<u64> {
+    let read = tokio::task::spawn_blocking(|| std::fs::read_to_string("/proc/self/net/netstat"));
+    sum_of_timeouts(&read.await.ok()?.ok()?)
 }
 
 fn sum_of_timeouts(counters: &str) -> Option<u64> {
@@ -217,10 +208,9 @@ fn sum_of_timeouts(counters: &str) -> Option<u64> {
     Some(count("TCPTimeouts")? + count("TCPWinProbe")?)
 }
 
-/// Returns `(unanswered packets by socket, total number of sockets)`. The map has only the sockets whose last packets are
-/// unanswered. Blocks.
-fn unanswered_packets() -> io::Result<(BTreeMap<SocketAddresses, u32>, usize)> {
-    let (mut counts, mut sockets) = (BTreeMap::new(), 0);
+/// Returns the number of unanswered packets of each socket that has any. Blocks.
+fn unanswered_packets() -> io::Result<BTreeMap<SocketAddresses, u32>> {
+    let mut counts = BTreeMap::new();
     for (path, is_optional) in [("/proc/self/net/tcp", false), ("/proc/self/net/tcp6", true)] {
         let table = match File::open(path) {
             Err(error) if is_optional && error.kind() == io::ErrorKind::NotFound => continue,
@@ -228,10 +218,9 @@ fn unanswered_packets() -> io::Result<(BTreeMap<SocketAddresses, u32>, usize)> {
         };
         for line in BufReader::new(table).lines() {
             counts.extend(parse_socket_line(&line?));
-            sockets += 1;
         }
     }
-    Ok((counts, sockets))
+    Ok(counts)
 }
 
 /// Parses one line of the socket table into `(addresses, unanswered packets)`. Returns `None` for the header line, and
