@@ -318,21 +318,36 @@ impl ClusterView {
 pub(crate) fn keep_newest<E: Borrow<TraceEvent>>(trace: &mut VecDeque<E>, events: usize, beats: usize) {
     for is_limited in [is_repeated, is_read_index_event] {
         let count = trace.iter().filter(|event| is_limited((*event).borrow())).count();
-        let mut excess = count.saturating_sub(beats);
-        if excess > 0 {
-            trace.retain(|event| {
-                let drop = excess > 0 && is_limited(event.borrow());
-                excess -= usize::from(drop);
-                !drop
-            });
-        }
+        drop_oldest(trace, count.saturating_sub(beats), is_limited);
     }
     if trace.len() > events {
         let mut excess = excess_per_node(trace.iter().map(Borrow::borrow), events);
-        trace.retain(|event| {
-            let own = (excess.iter_mut()).find(|(node, excess)| *excess > 0 && *node == event.borrow().node);
-            own.map(|(_, excess)| *excess -= 1).is_none()
+        let count = excess.iter().map(|(_, excess)| excess).sum();
+        drop_oldest(trace, count, |event| {
+            let own = (excess.iter_mut()).find(|(node, excess)| *excess > 0 && *node == event.node);
+            own.map(|(_, excess)| *excess -= 1).is_some()
         });
+    }
+}
+
+/// Drops the oldest `count` events that `is_dropped` selects. Unlike `retain`, it does not move all the later events.
+fn drop_oldest<E: Borrow<TraceEvent>>(
+    trace: &mut VecDeque<E>,
+    mut count: usize,
+    mut is_dropped: impl FnMut(&TraceEvent) -> bool,
+) {
+    let mut kept = Vec::new();
+    while count > 0
+        && let Some(event) = trace.pop_front()
+    {
+        if is_dropped(event.borrow()) {
+            count -= 1;
+        } else {
+            kept.push(event);
+        }
+    }
+    for event in kept.into_iter().rev() {
+        trace.push_front(event);
     }
 }
 
