@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use serde::Serialize;
 use wiber_feeds::RoomNews;
 use wiber_protocol::chat::{
@@ -13,10 +14,7 @@ use wiber_protocol::chat::{
     rooms::{PERSONAL_PREFIX, Right, RightSet, RoomChange},
 };
 
-use super::{
-    user::User,
-    wire::reply::{Publication, PushEvent, Reply},
-};
+use super::{user::User, wire::Codec};
 
 #[derive(Serialize)]
 #[expect(
@@ -215,8 +213,8 @@ impl PersonalNews {
         size_of::<Self>() + 2 * self.news.channel.len() + text + data + labels
     }
 
-    /// Returns `None` if the user may not subscribe to the conversation.
-    pub(super) fn for_user(&self, user: &User) -> Option<Reply> {
+    /// Returns the push for a socket, or `None` if its user may not subscribe to the conversation.
+    pub(super) fn encode(&self, user: &User, codec: Codec) -> Option<Bytes> {
         let channel = &self.news.channel;
         let conversation = match &self.row {
             Some(row) => Some(Row::for_user(row, user)?),
@@ -228,13 +226,6 @@ impl PersonalNews {
             shrunk: self.has_shrunk,
             conversation,
         };
-        let publication = Publication {
-            data: serde_json::to_vec(&data).expect("news have only strings and numbers"),
-            ..Publication::default()
-        };
-        Some(Reply::push(
-            &[PERSONAL_PREFIX, user.name()].concat(),
-            PushEvent::Pub(publication),
-        ))
+        Some(codec.encode_data(&[PERSONAL_PREFIX, user.name()].concat(), &data))
     }
 }

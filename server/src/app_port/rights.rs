@@ -138,11 +138,15 @@ impl Rights {
         if let Some(owner) = channel.strip_prefix(PERSONAL_PREFIX) {
             return subscribes && owner == user;
         }
+        if self.is_closed(channel) {
+            return false;
+        }
+        if self.has_conversations && is_conversation_of(user, channel) {
+            return true;
+        }
         let cap = self.caps.iter().find(|cap| cap.covers_channel(channel));
         is_open_to_users(channel)
-            && !self.is_closed(channel)
-            && (self.has_conversations && is_conversation_of(user, channel)
-                || cap.is_some_and(|cap| cap.allow.has(right))
+            && (cap.is_some_and(|cap| cap.allow.has(right))
                 || self
                     .by_token
                     .get(channel)

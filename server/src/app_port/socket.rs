@@ -4,6 +4,7 @@
 //! the socket reads nothing and starts nothing. So it buffers at most one part of a message in its [`Inbox`], its
 //! unanswered [`Commands`], and one outgoing batch. Records are sent only while the [`Window`] has room.
 
+mod bursts;
 mod commands;
 mod inbox;
 mod order;
@@ -21,7 +22,7 @@ use futures_util::FutureExt as _;
 use tokio::time::{Instant, Sleep, sleep_until};
 use wiber_client::Meter as _;
 
-use self::{commands::Commands, inbox::Inbox, order::Scope, window::Window};
+use self::{bursts::Bursts, commands::Commands, inbox::Inbox, order::Scope, window::Window};
 use super::{
     check::{StoringOrder, Turn},
     limits::WaitingRateLimit,
@@ -41,6 +42,8 @@ const UNAUTHENTICATED_INPUT_DELAY: Duration = Duration::from_millis(100);
 const UNAUTHENTICATED_FREE_INPUTS: u8 = 16;
 /// After this many frames and commands, the socket lets other tasks run.
 const INPUTS_PER_TURN: usize = 64;
+/// A write of this size does not wait for further frames.
+const ENOUGH_BYTES: usize = 8 << 10;
 /// How long a socket has for its pong while another socket of the user waits for room.
 const URGENT_PONG_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -67,6 +70,7 @@ pub(super) struct UserSocket {
     commands: Commands,
     storing_order: StoringOrder,
     window: Window,
+    bursts: Bursts,
     /// Set while the window is full. Each pong begins a new wait.
     pong_wait: Option<PongWait>,
     ping_at: Instant,
@@ -88,6 +92,7 @@ impl UserSocket {
             commands: Commands::default(),
             storing_order: StoringOrder::default(),
             window: Window::new(Instant::now()),
+            bursts: Bursts::new(Instant::now()),
             pong_wait: None,
             unanswered_since: None,
         }
@@ -108,6 +113,7 @@ impl UserSocket {
         let (mut closing, mut timer) = (pin!(closing.cancelled()), pin!(sleep_until(self.ping_at)));
         loop {
             let mut has_more_input = false;
+            let finished_before = self.commands.finished();
             tokio::select! {
                 biased;
                 () = &mut closing => return Err(Some(Refusal::SHUTDOWN)),
@@ -115,6 +121,8 @@ impl UserSocket {
                 turn = poll_fn(|context| self.poll_turn(context)) => has_more_input = turn?,
             }
             if self.socket.queued_bytes() > 0 {
+                self.gather_output(self.commands.finished() > finished_before)
+                    .await?;
                 self.flush().await?;
             }
             if std::mem::take(&mut self.commands.has_new_token) {
@@ -153,6 +161,31 @@ impl UserSocket {
             Input::Ended(None) if self.commands.is_empty() => Poll::Ready(Err(None)),
             _ => Poll::Pending,
         }
+    }
+
+    /// Lets further frames join the queued ones, if they are likely to come in a moment.
+    async fn gather_output(&mut self, has_answer: bool) -> Result<(), Refusal> {
+        let bytes = self.socket.queued_bytes();
+        if bytes >= ENOUGH_BYTES {
+            return Ok(());
+        }
+        if has_answer {
+            // The news of a change arrive together with its answer, but pass through another task.
+            self.bursts.note_command();
+            tokio::task::yield_now().await;
+        } else if self.commands.is_empty()
+            && let Some(until) = self.bursts.deadline(Instant::now())
+        {
+            Box::pin(sleep_until(until)).await;
+        } else {
+            return Ok(());
+        }
+        poll_fn(|context| Poll::Ready(self.queue_ready_frames(context))).await?;
+        if !has_answer {
+            self.bursts
+                .end_wait(self.socket.queued_bytes() > bytes, Instant::now());
+        }
+        Ok(())
     }
 
     /// Queues the answers and events, as many records as the window takes, and the pings that are due.

@@ -10,10 +10,11 @@ pub(super) mod reply;
 
 use bytes::{Buf as _, Bytes};
 use prost::Message as _;
+use serde::Serialize;
 
 use self::{
     command::Command,
-    reply::{Answer, Reply},
+    reply::{Answer, Publication, PushEvent, Reply},
 };
 use super::refusal::Refusal;
 
@@ -21,6 +22,8 @@ use super::refusal::Refusal;
 pub(super) const PROTOBUF_PROTOCOL: &str = "centrifuge-protobuf";
 /// The WebSocket subprotocol for JSON. JSON is the default, so a client need not request it.
 pub(super) const JSON_PROTOCOL: &str = "centrifuge-json";
+/// The news of a short message fit into this many bytes.
+const USUAL_PUSH_BYTES: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Codec {
@@ -59,7 +62,7 @@ impl Codec {
         match self {
             Self::Protobuf => reply.encode_length_delimited_to_vec().into(),
             Self::Json => {
-                let mut json = match &reply.answer {
+                let json = match &reply.answer {
                     // The gateway has serialised a call's result itself. Serde would parse all of it again to embed it.
                     Some(Answer::Rpc(result)) if !result.data.is_empty() => {
                         let start = format!(r#"{{"id":{},"rpc":{{"data":"#, reply.id);
@@ -67,13 +70,40 @@ impl Codec {
                     }
                     _ => serde_json::to_vec(reply).expect("replies for JSON clients embed only valid JSON"),
                 };
-                // Remove line ends, because SDKs split a frame at them. This is safe: in valid JSON, a line end can
-                // only be white space, here inside an embedded value.
-                if json.contains(&b'\n') || json.contains(&b'\r') {
-                    json.retain(|byte| !matches!(byte, b'\n' | b'\r'));
-                }
-                json.into()
+                one_line(json)
             }
         }
     }
+
+    /// Returns the payload of the frame that pushes `data` on `channel`, as a publication without any other field.
+    pub(super) fn encode_data(self, channel: &str, data: &impl Serialize) -> Bytes {
+        let append = |json: &mut Vec<u8>| {
+            serde_json::to_writer(json, data).expect("the gateway's own data has only strings as keys");
+        };
+        let mut json = Vec::with_capacity(USUAL_PUSH_BYTES);
+        if self == Self::Protobuf {
+            append(&mut json);
+            let publication = Publication {
+                data: json,
+                ..Publication::default()
+            };
+            return self.encode(&Reply::push(channel, PushEvent::Pub(publication)));
+        }
+        // Write the data in place. As a part of a `Reply`, it would be parsed and copied again.
+        json.extend_from_slice(br#"{"push":{"channel":"#);
+        serde_json::to_writer(&mut json, channel).expect("a string");
+        json.extend_from_slice(br#","pub":{"data":"#);
+        append(&mut json);
+        json.extend_from_slice(br#","tags":{}}}}"#);
+        one_line(json)
+    }
+}
+
+/// Removes line ends, because SDKs split a frame at them. This is safe: in valid JSON, a line end can only be white
+/// space, here inside an embedded value.
+fn one_line(mut json: Vec<u8>) -> Bytes {
+    if json.contains(&b'\n') || json.contains(&b'\r') {
+        json.retain(|byte| !matches!(byte, b'\n' | b'\r'));
+    }
+    json.into()
 }

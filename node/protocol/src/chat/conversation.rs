@@ -44,7 +44,8 @@ pub fn check_person(name: &str) -> Result<(), LineError> {
 
 /// Returns the topic of the conversation between two people. The order of the two names does not matter.
 pub fn topic_of(one: &str, other: &str) -> Result<String, LineError> {
-    let mut topic = CONVERSATION_PREFIX.to_owned();
+    let mut topic = String::with_capacity(CONVERSATION_PREFIX.len() + one.len() + 1 + other.len());
+    topic.push_str(CONVERSATION_PREFIX);
     for (name, end) in [(one.min(other), ":"), (one.max(other), "")] {
         check_person(name)?;
         for c in name.chars() {

@@ -36,6 +36,7 @@ struct Ended {
     number: u64,
     bytes: usize,
     cost: u64,
+    is_news: bool,
     result: Result<Response, CallError>,
     /// For a client of 0.5.0, the id of the message that it has sent, or an empty text.
     older_client: Option<String>,
@@ -44,7 +45,9 @@ struct Ended {
 async fn run(calls: &Calls, number: u64, mut frame: Reader, bytes: usize) -> Ended {
     let mut cost = 0;
     let mut older_client = None;
-    let result = match frame.get::<Request>("call") {
+    let request = frame.get::<Request>("call");
+    let is_news = matches!(request, Ok(Request::Call(Call::News { .. })));
+    let result = match request {
         Ok(request) if Request::is_from_older_client(&frame) => {
             older_client = Some(request.stored_id().unwrap_or_default().to_owned());
             Box::pin(calls.serve_older_client(request, &mut cost)).await
@@ -57,6 +60,7 @@ async fn run(calls: &Calls, number: u64, mut frame: Reader, bytes: usize) -> End
         number,
         bytes,
         cost,
+        is_news,
         result,
         older_client,
     }
@@ -140,6 +144,10 @@ impl Responder<'_> {
                 }
                 ended = running.next(), if !running.is_empty() => ended,
             };
+            // A commit ends the wait for news a moment before it ends the calls that it contains. Let them share a write.
+            if ended.as_ref().is_some_and(|call| call.is_news) && !running.is_empty() {
+                tokio::task::yield_now().await;
+            }
             let (mut answers, leader) = (BytesMut::new(), calls.other_leader());
             while let Some(call) = ended.take() {
                 running_bytes -= call.bytes;

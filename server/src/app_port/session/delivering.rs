@@ -28,7 +28,7 @@ impl Session {
             match (letter, self.user()) {
                 (MailboxItem::Frame(frame), _) => frames.push(frame),
                 (MailboxItem::News(news), Some(user)) => {
-                    frames.extend(news.for_user(user).map(|push| self.mailbox.codec.encode(&push)));
+                    frames.extend(news.encode(user, self.mailbox.codec));
                 }
                 (MailboxItem::Review(channel), Some(user)) => {
                     self.review(&mut state, user, &channel);

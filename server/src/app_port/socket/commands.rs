@@ -53,6 +53,11 @@ impl Commands {
         self.open.len()
     }
 
+    /// Returns how many commands have finished so far.
+    pub(super) fn finished(&self) -> u64 {
+        self.last_number - self.open.len() as u64
+    }
+
     pub(super) fn has_room(&self) -> bool {
         self.open.len() < MAX_COMMANDS && self.bytes < MAX_COMMAND_BYTES
     }
