@@ -88,7 +88,6 @@ nav:
       - Run jobs:
           - jobs/work.md
           - jobs/steps.md
-          - jobs/pairs.md
           - jobs/schedules.md
           - jobs/outbox.md
       - Write a program:
@@ -114,10 +113,18 @@ nav:
           - operate/troubleshooting.md
   - Reference:
       - Rules:
+          - reference/chat.md
           - reference/app-port.md
           - Jobs: reference/jobs.md
+          - reference/steps.md
+          - reference/pairs.md
           - reference/rights.md
+      - Operation:
           - reference/performance.md
+          - reference/nodes.md
+          - reference/backup.md
+          - reference/metrics.md
+          - reference/versions.md
       - Libraries:
           - reference/python/wiber.md
           - reference/python/wiber.testing.md

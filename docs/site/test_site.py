@@ -45,3 +45,14 @@ def test_links_follow_the_moved_pages_and_code_stays(tmp_path: Path) -> None:
     assert (out / "index.md").read_text() == "[Title](start/a.md#x) [licence](files/LICENSE.txt)"
     assert (out / "files/LICENSE.txt").read_text() == "MIT"
     assert (out / "start/a.md").read_text() == f"# Title\n[start](../index.md)\n{code}"
+
+
+def test_the_manual_stays_short() -> None:
+    docs = Path(__file__).resolve().parents[1]
+
+    def words(*folders: str) -> int:
+        return sum(len(page.read_text().split()) for folder in folders for page in (docs / folder).glob("*.md"))
+
+    guides = words("start", "chat", "topics", "jobs", "operate")
+    assert 0 < guides <= 45_000
+    assert guides + words("reference", "internals") <= 95_000

@@ -23,7 +23,7 @@ const test = base.extend({
 
 test('the manual leads to a real failover, which asks only for files of the site', async ({ baseURL, dashboard, page }) => {
   const [player, requests] = [new Player(page), [] as string[]];
-  await page.goto('recordings.html');
+  await page.goto('start/recordings.html');
   page.on('request', (request) => requests.push(request.url()));
   page.on('websocket', (socket) => requests.push(socket.url()));
   await page.getByRole('link', { name: 'a real failover' }).press('Enter');

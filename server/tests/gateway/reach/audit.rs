@@ -1,4 +1,4 @@
-//! Tests the gateway's audit lines. The requests come from the manual's table "Who may do what".
+//! Tests the gateway's audit lines. The requests come from the manual's table "Every route".
 
 use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};

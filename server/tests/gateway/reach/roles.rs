@@ -1,4 +1,4 @@
-//! Tests the roles against the manual's table "Who may do what".
+//! Tests the roles against the manual's table "Every route".
 
 use wiber_testkit::{TIMEOUT, wait_for};
 

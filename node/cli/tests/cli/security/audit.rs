@@ -3,13 +3,13 @@
 use std::fs;
 
 use super::{
-    Cluster, DISTRUST_LOOPBACK, RIGHTS_DOCUMENT, TIMEOUT,
+    Cluster, DISTRUST_LOOPBACK, TIMEOUT,
     nats::{request, start_for_streams},
-    table::{cells, is_allowed},
+    table::{is_allowed, rows},
     wait_for,
 };
 
-/// The requests that write no audit line, as prefixes. Every other request in the table "Who may do what" must write
+/// The requests that write no audit line, as prefixes. Every other request in the table "Every request" must write
 /// one.
 ///
 /// `POST /restore` is audited only if it begins or aborts a restore. The table's request has an empty body, and does
@@ -63,10 +63,7 @@ async fn every_request_of_the_table_is_routine_or_leaves_one_line() {
         cluster: &cluster,
         taken: 0,
     };
-    let table = RIGHTS_DOCUMENT
-        .lines()
-        .skip_while(|line| !line.starts_with("| port |"));
-    let rows = table.skip(2).take_while(|line| !line.is_empty()).map(cells);
+    let rows = rows().into_iter().map(|(_, row)| row);
     for row in rows.filter(|row| matches!(row[0], "client" | "admin")) {
         let (port, request) = (row[0], row[1]);
         let is_read = request.starts_with("GET ") && request != "GET /backup";

@@ -1,4 +1,4 @@
-//! Runs every cell of the table "Who may do what".
+//! Runs every cell of the tables under "Every request".
 
 use std::net::UdpSocket;
 
@@ -10,12 +10,34 @@ use wiber_protocol::probe::{PROBE_BYTES, Probe, ProbeHead};
 use super::{Cluster, DISTRUST_LOOPBACK, RIGHTS_DOCUMENT, TIMEOUT};
 
 const HOST: &str = "127.0.0.1";
+/// The cells that the manual gives in a sentence, for a table that lacks their columns.
+const USUAL_CELLS: [(&str, &str); 5] = [
+    ("plain", "no"),
+    ("stranger", "no"),
+    ("admin", "yes"),
+    ("node", "yes"),
+    ("local", "yes"),
+];
 
-pub(super) fn cells(row: &str) -> Vec<&str> {
+fn cells(row: &str) -> Vec<&str> {
     row.trim_matches('|')
         .split('|')
         .map(|cell| cell.trim().trim_matches('`'))
         .collect()
+}
+
+/// Returns each row of the tables, after the head of its table.
+pub(super) fn rows() -> Vec<(Vec<&'static str>, Vec<&'static str>)> {
+    let tables = RIGHTS_DOCUMENT
+        .split("\n\n")
+        .filter(|block| block.starts_with("| port |"));
+    let mut rows = Vec::new();
+    for table in tables {
+        let head = cells(table.lines().next().expect("a head"));
+        rows.extend(table.lines().skip(2).map(|row| (head.clone(), cells(row))));
+    }
+    assert!(rows.len() > 100);
+    rows
 }
 
 #[tokio::test]
@@ -24,18 +46,15 @@ async fn every_cell_of_the_table_is_true() {
         Cluster::start_secure(1, DISTRUST_LOOPBACK),
         Cluster::start_secure(1, ""),
     );
-    let table = RIGHTS_DOCUMENT
-        .lines()
-        .skip_while(|line| !line.starts_with("| port |"));
-    let rows: Vec<_> = table.take_while(|line| !line.is_empty()).map(cells).collect();
-    assert!(rows.len() > 30);
-    for row in &rows[2..] {
-        for (column, who) in rows[0].iter().enumerate().skip(2) {
-            let cluster = if *who == "local" { &trusting } else { &strict };
+    for (head, row) in rows() {
+        let stated = head.iter().copied().zip(row.iter().copied()).skip(2);
+        let usual = USUAL_CELLS.into_iter().filter(|(who, _)| !head.contains(who));
+        for (who, cell) in stated.chain(usual) {
+            let cluster = if who == "local" { &trusting } else { &strict };
             let may = tokio::time::timeout(TIMEOUT, is_allowed(cluster, who, row[0], row[1])).await;
             assert_eq!(
                 may.map(|may| if may { "yes" } else { "no" }),
-                Ok(row[column]),
+                Ok(cell),
                 "{who}: {row:?}"
             );
         }
