@@ -9,7 +9,7 @@ import type { Client } from './client.ts';
 import { inFlight } from './pacing.ts';
 import type { Side } from './sides.ts';
 
-export const ROOM = 'room.a';
+const OPEN_CHANNEL = 'room.a';
 /** Each user begins this many conversations, and gets as many from others. */
 export const BEGUN = 10;
 
@@ -73,6 +73,8 @@ export class Chat {
   tally = new Tally();
   /** Whether the users list their conversations after news, and both mark a message as read after 100 ms. */
   listsOnNews = false;
+  /** Gets the news of other channels than the user's open conversation. */
+  onOtherNews?: (news: News) => void;
   /** The check for the deliveries of each message that some reader still lacks, by its id. */
   readonly #underWay = new Map<string, (reader: User, publication: Publication, channel: string) => void>();
   #turn = 0;
@@ -89,8 +91,8 @@ export class Chat {
       const to = users[(turn + 1 + Math.floor(turn / count)) % count]!;
       return this.#send(from, conversation(from.name, to.name), randomUUID(), 0);
     });
-    const first = await this.#send(users[0]!, ROOM, 'first');
-    const again = await this.#send(users[0]!, ROOM, 'first');
+    const first = await this.#send(users[0]!, OPEN_CHANNEL, 'first');
+    const again = await this.#send(users[0]!, OPEN_CHANNEL, 'first');
     assert(again.duplicate && again.offset === first.offset, 'a repeated id was stored');
     this.side.filled?.();
     // Let the news of these messages pass before anybody subscribes.
@@ -114,6 +116,16 @@ export class Chat {
 
   disconnect(): void {
     for (const { client } of this.users) client.close();
+  }
+
+  /** Makes the first `size` users the participants of a room, which they all open. Returns them. */
+  async openRoom(channel: string, size: number): Promise<User[]> {
+    const participants = this.users.slice(0, size);
+    await inFlight(50, participants, async ({ name, client }) => {
+      await this.side.addParticipant?.(channel, name);
+      await client.call('subscribe', { channel });
+    });
+    return participants;
   }
 
   /** Returns the pairs in turn. */
@@ -200,9 +212,13 @@ export class Chat {
     check(user, publication, channel);
   }
 
-  #takeNews(user: User, { type, channel, offset, user: author }: News): void {
+  #takeNews(user: User, news: News): void {
+    const { type, channel, offset, user: author } = news;
     const pair = this.#pairOf(user);
-    if (channel !== pair.channel) return;
+    if (channel !== pair.channel) {
+      this.onOtherNews?.(news);
+      return;
+    }
     const isOwn = author === user.name;
     const start = pair.starts[offset];
     if (type === 'message' || !isOwn) user.announced[type] = Math.max(user.announced[type], offset);

@@ -32,7 +32,7 @@ function median(values: number[]): number {
 }
 
 function aligned(label: string, cells: string[], rest: string): string {
-  return `${label.padEnd(14)}${cells.map((cell) => cell.padStart(11)).join('')}  ${rest}`;
+  return `${label.padEnd(17)}${cells.map((cell) => cell.padStart(11)).join('')}  ${rest}`;
 }
 
 export function heading(label: string): string {
@@ -52,7 +52,7 @@ export function details(result: Result): string {
 type Line = [row: RowName, title: string, figure: (run: Figures) => number | undefined, unit: string];
 
 function linesFor(users: number): Line[] {
-  const { calm, steady, room } = sizesFor(users);
+  const { calm, steady, room, group, 'calm-room': roomRate } = sizesFor(users);
   return [
     ['calm', `${calm} messages a second: until the reader has a message`, (run) => run.p50_ms, ' ms'],
     ['calm', "the same: until the reader's list has the news", (run) => run.news_ms, ' ms'],
@@ -62,7 +62,10 @@ function linesFor(users: number): Line[] {
     ['pairs', 'full load: messages a second', (run) => run.perSecond, ''],
     ['lists', 'pages that list again on news: until the reader has a message', (run) => run.p50_ms, ' ms'],
     ['open', 'opening the app: processor time', (run) => run.servers_ms, ' ms'],
-    ['room', `a busy room of ${room}: processor time for a message`, (run) => run.servers_ms, ' ms'],
+    ['calm-room', `a room of ${room}, ${roomRate} messages a second: until all have one`, (run) => run.p50_ms, ' ms'],
+    ['calm-room', 'the same: processor time for a message', (run) => run.servers_ms, ' ms'],
+    ['room', `a room of ${room} at full load: processor time for a message`, (run) => run.servers_ms, ' ms'],
+    ['receipts', `a room of ${group}: processor time for a message that all read`, (run) => run.servers_ms, ' ms'],
     ['idle', 'idle, of one processor', (run) => (100 * run.servers_ms) / 1_000, ' %'],
   ];
 }

@@ -16,6 +16,7 @@ const SCHEMA = `
     conversation int, seq int, at bigint, sender text, id text, body text,
     PRIMARY KEY (conversation, seq), UNIQUE (id, sender, conversation)
   );
+  CREATE TABLE markers (room text, name text, read int, PRIMARY KEY (room, name)) WITH (fillfactor = 70);
   CREATE TABLE removed (name text PRIMARY KEY, at int)`;
 
 const STATEMENTS = {
@@ -34,6 +35,9 @@ const STATEMENTS = {
     WHERE name = $1 AND sender = $2 AND id = $3`,
   read_a: 'UPDATE conversations SET read_a = greatest(read_a, least(seq, $2)) WHERE name = $1 RETURNING read_a AS read',
   read_b: 'UPDATE conversations SET read_b = greatest(read_b, least(seq, $2)) WHERE name = $1 RETURNING read_b AS read',
+  read_room: `
+    INSERT INTO markers AS m VALUES ($1, $3, $2)
+    ON CONFLICT (room, name) DO UPDATE SET read = greatest(m.read, $2) RETURNING read`,
   list: `
     SELECT name, a, b, c.seq, read_a, read_b, m.*
     FROM (SELECT * FROM conversations WHERE a = $1 OR b = $1 ORDER BY at DESC LIMIT $2) c,
@@ -68,6 +72,7 @@ interface Rows {
   known: [{ seq: number }];
   read_a: [{ read: number }];
   read_b: [{ read: number }];
+  read_room: [{ read: number }];
   list: Conversation[];
   history: Message[];
   removed: object[];
@@ -118,7 +123,7 @@ function authorise(user: string, channel: string): string[] {
 }
 
 function announce([a, b]: string[], news: News): void {
-  if (a) io.to([`#${a}`, `#${b}`]).emit('news', news);
+  io.to(a ? [`#${a}`, `#${b}`] : news.channel).emit('news', news);
 }
 
 function serve(socket: Socket): void {
@@ -149,7 +154,10 @@ function serve(socket: Socket): void {
   });
   on('read', async ({ channel, offset }) => {
     const people = authorise(user, channel);
-    const [marker] = await run(user === people[0] ? 'read_a' : 'read_b', channel, offset);
+    const [marker] =
+      people.length > 0
+        ? await run(user === people[0] ? 'read_a' : 'read_b', channel, offset)
+        : await run('read_room', channel, offset, user);
     announce(people, { type: 'read', channel, offset: marker.read, user });
     return marker;
   });

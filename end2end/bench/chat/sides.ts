@@ -30,6 +30,8 @@ export interface Side {
   /** Whether deliveries out of order are a failure. Otherwise, they are only counted. */
   promisesOrder: boolean;
   connect(user: string): Client;
+  /** The rival has no list of participants: whoever subscribes to a room is in it. */
+  addParticipant?(room: string, user: string): Promise<void>;
   /** Called once the conversations exist. */
   filled?(): void;
   raft?(): Promise<Status | undefined>;
@@ -79,6 +81,12 @@ async function startWiber({ programs, data, sendsSeen }: Setup, copies: number):
     sendsSeen,
     promisesOrder: true,
     connect: (user) => new WiberClient(appPort, userToken(SECRET, user, CAPS)),
+    async addParticipant(room, user) {
+      const url = `http://127.0.0.1:${gateway}/api/rooms/${room}/participants/${user}`;
+      const answer = await fetch(url, { method: 'PUT' });
+      const text = await answer.text();
+      if (!answer.ok) throw new Error(`${url}: ${answer.status} ${text}`);
+    },
     raft: () => status(ports[0]!),
   };
 }
