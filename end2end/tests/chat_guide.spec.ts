@@ -60,7 +60,9 @@ test("the guide's whole chat works, and so does its code for the plain SDK", { t
   symlinkSync(cluster.dataRoot, join(folder, '.data'));
   const run = await newProject(folder);
   for (const name of ['index.html', 'main.tsx', 'server.mjs']) writeFileSync(join(folder, name), onOwnPorts(codeOf(name)));
-  await run('tsc', ...'--strict --noEmit --jsx react-jsx --module preserve --target es2022 main.tsx'.split(' '));
+  const [, inReadme] = /^```tsx\n(.*?)^```/ms.exec(readFileSync(join(ROOT, 'README.md'), 'utf8'))!;
+  writeFileSync(join(folder, 'readme.tsx'), inReadme!);
+  await run('tsc', ...'--strict --noEmit --jsx react-jsx --module preserve --target es2022 main.tsx readme.tsx'.split(' '));
   await run('vite', 'build');
 
   let backend: ReturnType<typeof spawn> | undefined;
