@@ -170,18 +170,19 @@ impl UserSocket {
             return Ok(());
         }
         if has_answer {
-            // The news of a change arrive together with its answer, but pass through another task.
-            self.bursts.note_command();
-            tokio::task::yield_now().await;
-        } else if self.commands.is_empty()
-            && let Some(until) = self.bursts.deadline(Instant::now())
-        {
-            Box::pin(sleep_until(until)).await;
-        } else {
-            return Ok(());
+            self.bursts.note_answer();
+        }
+        let deadline = self
+            .bursts
+            .deadline(Instant::now())
+            .filter(|_| self.commands.is_empty());
+        match deadline {
+            Some(until) => Box::pin(sleep_until(until)).await,
+            // A message, its answer and its news arrive at almost the same time, but through different tasks.
+            None => tokio::task::yield_now().await,
         }
         poll_fn(|context| Poll::Ready(self.queue_ready_frames(context))).await?;
-        if !has_answer {
+        if deadline.is_some() {
             self.bursts
                 .end_wait(self.socket.queued_bytes() > bytes, Instant::now());
         }

@@ -28,8 +28,8 @@ impl Bursts {
         }
     }
 
-    /// Notes that the client has sent a command. The pushes that follow from it do not wait.
-    pub(super) fn note_command(&mut self) {
+    /// Notes that a command is answered. Neither the answer waits, nor the pushes that follow from the command.
+    pub(super) fn note_answer(&mut self) {
         self.free_writes = self.free_writes.max(FREE_WRITES);
     }
 
