@@ -16,7 +16,7 @@ use crate::distance::{leader, publish, until};
 const SEEDS: u64 = 8;
 
 /// Calls `test` with settled clusters of three nodes, their leader and its term.
-fn with_each_cluster(test: impl AsyncFn(&Cluster, usize, u64) + Copy) {
+pub(crate) fn with_each_cluster(test: impl AsyncFn(&Cluster, usize, u64) + Copy) {
     for seed in 0..SEEDS {
         println!("seed {seed}");
         let outcome = with_healthy_cluster(seed, 3, async |cluster| {
@@ -34,7 +34,7 @@ fn end_without_restart(host: &Host, end: ProcessEnd) {
     host.end_process(end);
 }
 
-async fn send(cluster: &Cluster, host: usize, command: &str) -> Wire {
+pub(crate) async fn send(cluster: &Cluster, host: usize, command: &str) -> Wire {
     let mut wire = Wire::connect(cluster, host).expect("a node that listens");
     wire.send(command).await.expect("a node that listens");
     wire

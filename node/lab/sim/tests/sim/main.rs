@@ -2,6 +2,7 @@
 
 mod assertions;
 mod chat;
+mod commit_notices;
 mod conversations;
 mod costs;
 mod cuts;
