@@ -7,7 +7,7 @@ use std::{
     collections::VecDeque,
     io,
     sync::{Arc, OnceLock, atomic::AtomicBool},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -32,8 +32,7 @@ pub const UNFLUSHED_BYTES: u64 = 4 << 20;
 /// The time between two checks of a full disk for free space.
 pub(crate) const DISK_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the writer waits for another write before it saves a new commit position by itself. Normally the position
-/// is saved along with a write, at most once in this time.
-/// While the disk is full, the wait can last up to [`DISK_SPACE_CHECK_INTERVAL`].
+/// is saved along with the next write. While the disk is full, the wait can last up to [`DISK_SPACE_CHECK_INTERVAL`].
 const COMMIT_HINT_TIMEOUT: Duration = Duration::from_millis(100);
 /// Maximum number of commands in the queue.
 pub const QUEUE_COMMANDS: usize = 8192;
@@ -147,8 +146,6 @@ pub(crate) struct LockedState {
     queue_bytes: usize,
     /// The newest commit position that is not written yet. A newer position replaces it.
     pub(crate) committed: Option<(u64, u64)>,
-    /// When the writer's thread last took a commit position.
-    committed_taken_at: Option<Instant>,
     /// Where the chain of entry hashes continues if the next purge leaves the log empty. See
     /// [`crate::Log::continue_chain`].
     pub(crate) next_chain: Option<Mark>,
@@ -187,21 +184,6 @@ impl LockedState {
             .map(|(term, index)| Task::Committed { term, index });
         self.queue.drain(..).chain(committed).map(Command).collect()
     }
-
-    /// Like [`Self::take`], but leaves the commit position for later if there are other commands, and the last position
-    /// is recent.
-    fn take_with_due_position(&mut self) -> Vec<Command> {
-        let is_recent = self
-            .committed_taken_at
-            .is_some_and(|at| at.elapsed() < COMMIT_HINT_TIMEOUT);
-        let postponed = self.committed.take_if(|_| is_recent && !self.queue.is_empty());
-        if self.committed.is_some() {
-            self.committed_taken_at = Some(Instant::now());
-        }
-        let commands = self.take();
-        self.committed = postponed;
-        commands
-    }
 }
 
 pub(crate) struct Shared {
@@ -224,7 +206,6 @@ impl Shared {
                 queue: VecDeque::new(),
                 queue_bytes: 0,
                 committed: None,
-                committed_taken_at: None,
                 next_chain: None,
                 is_asleep: false,
                 unflushed_bytes: 0,
@@ -334,7 +315,7 @@ impl Shared {
             }
             awaits_commit_hint = locked.committed.is_some();
         }
-        let commands = locked.take_with_due_position();
+        let commands = locked.take();
         self.queue_taken.notify_all();
         Some(commands)
     }
