@@ -36,7 +36,7 @@ class User {
   constructor(
     readonly number: number,
     readonly name: string,
-    readonly client: Client,
+    public client: Client,
   ) {}
 }
 
@@ -78,6 +78,7 @@ export class Chat {
   /** The check for the deliveries of each message that some reader still lacks, by its id. */
   readonly #underWay = new Map<string, (reader: User, publication: Publication, channel: string) => void>();
   #turn = 0;
+  #isConnected = true;
 
   constructor(readonly side: Side) {}
 
@@ -99,12 +100,7 @@ export class Chat {
     await delay(200);
 
     for (const place of range(count / 2)) pairs.push(new Pair([users[2 * place]!, users[2 * place + 1]!]));
-    await inFlight(50, users, async (user) => {
-      user.client.onPublication = (publication, channel) => this.#takePublication(user, publication, channel);
-      user.client.onNews = (news) => this.#takeNews(user, news);
-      await user.client.call('subscribe', { channel: `#${user.name}` });
-      await user.client.call('subscribe', { channel: this.#pairOf(user).channel });
-    });
+    await inFlight(50, users, (user) => this.#subscribe(user));
   }
 
   async connect(name: string): Promise<Client> {
@@ -116,10 +112,12 @@ export class Chat {
 
   disconnect(): void {
     for (const { client } of this.users) client.close();
+    this.#isConnected = false;
   }
 
   /** Makes the first `size` users the participants of a room, which they all open. Returns them. */
   async openRoom(channel: string, size: number): Promise<User[]> {
+    if (!this.#isConnected) await this.#reconnect();
     const participants = this.users.slice(0, size);
     await inFlight(50, participants, async ({ name, client }) => {
       await this.side.addParticipant?.(channel, name);
@@ -171,6 +169,21 @@ export class Chat {
       user.announced.message === this.#pairOf(user).end && user.announced.read >= user.lastSent;
     await eventually('all users have their news', () => this.users.every(isInformed));
     await Promise.all(this.users.map(({ listing }) => listing));
+  }
+
+  async #reconnect(): Promise<void> {
+    await inFlight(50, this.users, async (user) => {
+      user.client = await this.connect(user.name);
+      await this.#subscribe(user);
+    });
+    this.#isConnected = true;
+  }
+
+  async #subscribe(user: User): Promise<void> {
+    user.client.onPublication = (publication, channel) => this.#takePublication(user, publication, channel);
+    user.client.onNews = (news) => this.#takeNews(user, news);
+    await user.client.call('subscribe', { channel: `#${user.name}` });
+    await user.client.call('subscribe', { channel: this.#pairOf(user).channel });
   }
 
   async #reply(pair: Pair, start: number): Promise<void> {

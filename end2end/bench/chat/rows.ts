@@ -22,17 +22,17 @@ export function sizesFor(users: number) {
   };
 }
 
-/** Each function prepares a load. The rows run in this order; `open` is last because it disconnects the users. */
+/** Each function prepares a load. The rows run in this order; the rooms come after `open`, whose lists have none. */
 export const ROWS = {
   idle: () => delay,
   pairs: (chat) => closedLoop(chat.pairs, (pair, start) => chat.talk(pair, start)),
   steady: (chat) => talkAt(chat, 'steady'),
   calm: (chat) => talkAt(chat, 'calm'),
   lists: (chat) => talkAt(chat, 'lists'),
+  open,
   'calm-room': calmRoom,
   room,
   receipts,
-  open,
 } satisfies Record<string, (chat: Chat) => Load | Promise<Load>>;
 export type RowName = keyof typeof ROWS;
 
