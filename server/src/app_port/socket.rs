@@ -113,7 +113,6 @@ impl UserSocket {
         let (mut closing, mut timer) = (pin!(closing.cancelled()), pin!(sleep_until(self.ping_at)));
         loop {
             let mut has_more_input = false;
-            let finished_before = self.commands.finished();
             tokio::select! {
                 biased;
                 () = &mut closing => return Err(Some(Refusal::SHUTDOWN)),
@@ -121,8 +120,7 @@ impl UserSocket {
                 turn = poll_fn(|context| self.poll_turn(context)) => has_more_input = turn?,
             }
             if self.socket.queued_bytes() > 0 {
-                self.gather_output(self.commands.finished() > finished_before)
-                    .await?;
+                self.gather_output().await?;
                 self.flush().await?;
             }
             if std::mem::take(&mut self.commands.has_new_token) {
@@ -164,29 +162,36 @@ impl UserSocket {
     }
 
     /// Lets further frames join the queued ones, if they are likely to come in a moment.
-    async fn gather_output(&mut self, has_answer: bool) -> Result<(), Refusal> {
+    async fn gather_output(&mut self) -> Result<(), Refusal> {
+        if std::mem::take(&mut self.commands.has_answer) || !self.commands.is_empty() {
+            self.bursts.note_command();
+        }
         let bytes = self.socket.queued_bytes();
         if bytes >= ENOUGH_BYTES {
             return Ok(());
         }
-        if has_answer {
-            self.bursts.note_answer();
-        }
-        let deadline = self
-            .bursts
-            .deadline(Instant::now())
-            .filter(|_| self.commands.is_empty());
-        match deadline {
-            Some(until) => Box::pin(sleep_until(until)).await,
+        let has_waited = if let Some(until) = self.bursts.deadline(Instant::now()) {
+            self.wait_unless_input(until).await
+        } else {
             // A message, its answer and its news arrive at almost the same time, but through different tasks.
-            None => tokio::task::yield_now().await,
-        }
+            tokio::task::yield_now().await;
+            false
+        };
         poll_fn(|context| Poll::Ready(self.queue_ready_frames(context))).await?;
-        if deadline.is_some() {
+        if has_waited {
             self.bursts
                 .end_wait(self.socket.queued_bytes() > bytes, Instant::now());
         }
         Ok(())
+    }
+
+    /// Returns `true` at `until`, or `false` as soon as the client has sent something.
+    async fn wait_unless_input(&mut self, until: Instant) -> bool {
+        tokio::select! {
+            biased;
+            () = poll_fn(|context| self.poll_input(context)) => false,
+            () = Box::pin(sleep_until(until)) => true,
+        }
     }
 
     /// Queues the answers and events, as many records as the window takes, and the pings that are due.

@@ -28,8 +28,8 @@ impl Bursts {
         }
     }
 
-    /// Notes that a command is answered. Neither the answer waits, nor the pushes that follow from the command.
-    pub(super) fn note_answer(&mut self) {
+    /// Notes that a command is running or answered. Its answer does not wait, nor do the pushes that follow from it.
+    pub(super) fn note_command(&mut self) {
         self.free_writes = self.free_writes.max(FREE_WRITES);
     }
 

@@ -42,6 +42,8 @@ pub(super) struct Commands {
     has_changed: bool,
     /// Set when a command has finished that may have changed when a token expires.
     pub has_new_token: bool,
+    /// Set when any command has finished.
+    pub has_answer: bool,
 }
 
 impl Commands {
@@ -51,11 +53,6 @@ impl Commands {
 
     pub(super) fn len(&self) -> usize {
         self.open.len()
-    }
-
-    /// Returns how many commands have finished so far.
-    pub(super) fn finished(&self) -> u64 {
-        self.last_number - self.open.len() as u64
     }
 
     pub(super) fn has_room(&self) -> bool {
@@ -114,6 +111,7 @@ impl Commands {
             self.bytes -= bytes;
             self.running_pages -= usize::from(scope.is_page());
             self.has_new_token |= scope.may_have_token();
+            self.has_answer = true;
             self.has_changed = true;
             for later in &mut self.open[place..] {
                 if let Phase::Waiting(awaited) = &mut later.phase {
