@@ -42,7 +42,7 @@ impl Replica {
             self.links.get(member)
         });
         if let Some(link) = link {
-            link.note_reader();
+            link.note_reader(self.clock.monotonic_us());
         }
     }
 }

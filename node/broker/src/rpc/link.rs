@@ -14,7 +14,7 @@ use std::{
     pin::pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -133,6 +133,8 @@ struct LinkState {
     disk_hangs: AtomicBool,
     /// Whether a client of the peer waits for new entries, as far as this node knows.
     has_readers: watch::Sender<bool>,
+    /// The monotonic time of the last [`Link::note_reader`]. Answers to earlier appends are out of date.
+    reader_noted_us: AtomicU64,
 }
 
 impl LinkState {
@@ -198,6 +200,7 @@ impl Link {
             moved_at: Mutex::new(Instant::now()),
             disk_hangs: AtomicBool::new(false),
             has_readers: watch::Sender::new(true),
+            reader_noted_us: AtomicU64::new(0),
         });
         let worker = Worker {
             shared: shared.clone(),
@@ -260,7 +263,8 @@ impl Link {
     }
 
     /// Notes that the peer has a reader, before its next answer to an append can say so.
-    pub(crate) fn note_reader(&self) {
+    pub(crate) fn note_reader(&self, now_us: u64) {
+        self.shared.reader_noted_us.store(now_us, Relaxed);
         self.shared.set_has_readers(true);
     }
 

@@ -1,6 +1,10 @@
 //! The background task of a link: connects, sends requests, matches answers to requests, and reconnects.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use futures_util::{SinkExt, StreamExt};
 use rand::RngExt;
@@ -301,7 +305,7 @@ async fn read_answers(mut input: FramesIn, shared: Arc<LinkState>, local: Arc<Lo
             shared.note_rtt(local.clock.monotonic_us().saturating_sub(pending.sent_us));
         }
         shared.update_disk_hangs(&response);
-        if pending.kind == RpcKind::Append {
+        if pending.kind == RpcKind::Append && pending.sent_us > shared.reader_noted_us.load(Relaxed) {
             shared.set_has_readers(!frame.header.has_no_readers);
         }
         drop(pending.reply.send(Ok(response)));
