@@ -20,7 +20,7 @@ const lineCount = (name: string) => codeOf(name).split('\n').length;
 
 async function newProject(folder: string): Promise<(program: string, ...words: string[]) => Promise<unknown>> {
   await installLibrary(folder);
-  const packages = /^npm install (.*)/m.exec(GUIDE)![1]!.split(' ');
+  const packages = /^npm install (\w.*)/m.exec(GUIDE)![1]!.split(' ');
   for (const name of [...packages, '@types']) symlinkSync(join(EXAMPLE, 'node_modules', name), join(folder, 'node_modules', name));
   const failed = (error: Error & { stdout: string }) => Promise.reject(new Error(error.message + error.stdout));
   return (program, ...words) => promisify(execFile)(join(EXAMPLE, 'node_modules/.bin', program), words, { cwd: folder }).catch(failed);
