@@ -89,7 +89,7 @@ impl Codec {
             };
             return self.encode(&Reply::push(channel, PushEvent::Pub(publication)));
         }
-        // Write the data in place. As a part of a `Reply`, it would be parsed and copied again.
+        // Serialise the data straight into the frame. Embedding it in a `Reply` would parse and copy it again.
         json.extend_from_slice(br#"{"push":{"channel":"#);
         serde_json::to_writer(&mut json, channel).expect("a string");
         json.extend_from_slice(br#","pub":{"data":"#);

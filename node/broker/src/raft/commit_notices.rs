@@ -36,7 +36,7 @@ pub(super) struct CommitNotices {
     /// How many commit notices in a row were followed by an append within [`MAX_WAIT`].
     streak: u32,
     needed_streak: u32,
-    /// When the last appends with entries were sent, oldest first.
+    /// The send times of the last appends that had entries, oldest first.
     appended_at: [Option<Instant>; RECENT_APPENDS],
 }
 

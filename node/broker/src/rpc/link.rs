@@ -133,7 +133,7 @@ struct LinkState {
     disk_hangs: AtomicBool,
     /// Whether a client of the peer waits for new entries, as far as this node knows.
     has_readers: watch::Sender<bool>,
-    /// The monotonic time of the last [`Link::note_reader`]. Answers to earlier appends are out of date.
+    /// When [`Link::note_reader`] was last called. The answer to an earlier append must not reset `has_readers`.
     reader_noted_us: AtomicU64,
 }
 

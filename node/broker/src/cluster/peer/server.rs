@@ -324,7 +324,7 @@ fn answer_frame(answer: Answer, server: &Server, peer_frames: u32) -> Frame {
     let mut header = local.header(Some(request.from), request.rpc_id, request.traced);
     header.has_no_readers = kind == RpcKind::Append
         && peer_frames >= READERS_FRAMES
-        // A NATS client's next message must find a stream that was just created.
+        // NATS clients count as readers: their publishes are routed by this node's streams, which must be current.
         && local.counters.nats_connections_open.load(Relaxed) == 0
         && server.replica.get().is_some_and(|replica| !replica.has_readers());
     if request.traced && !matches!(response, Response::Refused(_)) {
