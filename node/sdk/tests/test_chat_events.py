@@ -30,6 +30,15 @@ def start_with_events(nodes: Nodes, start: Start, folder: Path) -> Gateway:
     return gateway
 
 
+def stop_the_jobs(gateway: Gateway, node: Nodes) -> None:
+    """Kills the gateway. Its last call would wait on in the node, and add one more job, so the node restarts."""
+    gateway.program.process.kill()
+    gateway.program.await_end()
+    node.kill()
+    node.start()
+    node.records("chat")
+
+
 class Index:
     def __init__(self, chat: wiber.Chat) -> None:
         self.chat = chat
@@ -123,7 +132,7 @@ def status_of(nodes: Nodes, at: int) -> str:
 def test_each_erased_message_gets_its_job_although_no_gateway_ran(
     own_node: Nodes, start: Start, tmp_path: Path
 ) -> None:
-    start_with_events(own_node, start, tmp_path).program.process.kill()
+    stop_the_jobs(start_with_events(own_node, start, tmp_path), own_node)
     lines = [{"type": "room", "channel": "team"}]
     lines += [
         {"type": "message", "channel": "team", "user": PEOPLE[at % 3], "time": "2020-01-01", "data": "x"}
@@ -150,7 +159,7 @@ def test_emptied_outlives_its_topic_and_a_ttl_makes_none(own_node: Nodes, start:
         chat.edit("team", 2, "second")
         wait_for("the expiry", lambda: len(chat.messages("team").messages) == 1)
         wait_for("the edit's job", lambda: jobs(own_node)[-1:] and jobs(own_node)[-1][0] == "edited")
-        gateway.program.process.kill()
+        stop_the_jobs(gateway, own_node)
         own_node.wiber("topics", "delete", "team", "--yes")
         own_node.kill()
         own_node.start()
@@ -173,8 +182,7 @@ def test_a_message_that_waits_for_its_job_gets_it_after_a_restore(
         chat.add_participant("team", "ada")
         chat.send("team", "ada", "has its job")
         wait_for("the first job", lambda: jobs(own_node))
-        gateway.program.process.kill()
-        gateway.program.process.wait()
+        stop_the_jobs(gateway, own_node)
         chat.send("team", "ada", "waits")
         own_node.wiber("backup", backup)
         own_node.wiber("restore", backup, f"--topic={restored}", "--replace")
@@ -190,7 +198,7 @@ def test_the_rows_for_emptied_have_a_limit(start: Start, tmp_path: Path) -> None
     node.config.write_text(node.config.read_text() + "limits: {max_topics: 12}\n")
     try:
         node.start()
-        start_with_events(node, start, tmp_path).program.process.kill()
+        stop_the_jobs(start_with_events(node, start, tmp_path), node)
         with wiber.Client(node.addresses) as client:
             chat = wiber.Chat(client=client)
             for number in range(12):
