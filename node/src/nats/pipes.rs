@@ -8,7 +8,10 @@ use std::{
 use futures_util::future::BoxFuture;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
-use wiber_broker::Broker;
+use wiber_broker::{
+    Broker,
+    observe::counters::{decrement, increment},
+};
 
 use super::{Info, Port, Transport, VERSION, client, directory::Presence};
 use crate::{
@@ -60,11 +63,14 @@ impl Pipes {
                 return;
             };
             let caller = Caller::trusted(self.broker.clone(), address.ip());
+            let open = &port.node.session.counters().nats_connections_open;
+            increment(open);
             tokio::select! {
                 biased;
                 () = port.node.session.await_end_of_service() => {}
                 () = client::serve((input, output), caller, &greeted) => {}
             }
+            decrement(open);
         })
     }
 }

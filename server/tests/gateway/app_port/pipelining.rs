@@ -91,3 +91,22 @@ fn sends_keep_their_order_show_in_later_reads_and_outlast_a_close() {
         (page.unwrap()["offset"] == 11).then_some(())
     });
 }
+
+#[test]
+fn a_burst_of_pushes_keeps_its_order_and_loses_no_command() {
+    const PUSHES: u64 = 300;
+    let rig = Rig::new(&[]);
+    let mut ada = rig.user("ada", &json!({}));
+    ada.subscribe(CONVERSATION_TOPIC).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| (0..PUSHES).for_each(|_| rig.publish(CONVERSATION_TOPIC, "bob: hi")));
+        for offset in 1..=PUSHES {
+            assert_eq!(ada.next_push()["pub"]["offset"], offset);
+            // By now the pushes wait to share their writes, so this command arrives during a wait.
+            if offset % 20 == 0 {
+                ada.subscribe(&format!("dm:ada:u{offset}")).unwrap();
+            }
+        }
+    });
+    assert_eq!(rig.metric("app_subscriptions"), 1 + PUSHES / 20);
+}

@@ -27,23 +27,43 @@ async fn expect_promptly(wire: &mut Wire, start: &str) {
     assert!(line.starts_with(start), "{line}");
 }
 
+fn next_index(cluster: &Cluster, host: usize) -> u64 {
+    let replica = cluster.hosts[host % 3].replica().expect("a running node");
+    replica.state().next_index()
+}
+
 #[test]
 fn a_follower_without_readers_applies_a_commit_a_little_later() {
     // A heartbeat also carries the commit index, so some clusters apply it early.
     let late_count = Cell::new(0);
     with_each_cluster(async |cluster, leader, _| {
-        let next_index = |host: usize| {
-            let replica = cluster.hosts[host % 3].replica().expect("a running node");
-            replica.state().next_index()
-        };
         write_frequently(cluster, leader).await;
-        let end = next_index(leader);
+        let end = next_index(cluster, leader);
         sleep(PROMPT).await;
-        late_count.update(|count| count + u32::from(next_index(leader + 1) < end));
+        late_count.update(|count| count + u32::from(next_index(cluster, leader + 1) < end));
         sleep(2 * PROMPT).await;
-        assert!(next_index(leader + 1) >= end);
+        assert!(next_index(cluster, leader + 1) >= end);
     });
     assert!(late_count.get() >= 3, "{late_count:?}");
+}
+
+#[test]
+fn a_follower_with_a_silent_nats_client_applies_a_commit_promptly() {
+    let tried_count = Cell::new(0);
+    with_each_cluster(async |cluster, leader, _| {
+        // The seed decides whether the nodes have a NATS port.
+        let Some(_client) = cluster.network.connect_nats((leader + 1) % 3) else {
+            return;
+        };
+        tried_count.update(|count| count + 1);
+        for _ in 0..5 {
+            write_frequently(cluster, leader).await;
+            let end = next_index(cluster, leader);
+            sleep(PROMPT).await;
+            assert!(next_index(cluster, leader + 1) >= end);
+        }
+    });
+    assert!(tried_count.get() > 0);
 }
 
 #[test]
