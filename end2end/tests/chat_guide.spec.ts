@@ -87,6 +87,12 @@ test("the guide's whole chat works, and so does its code for the plain SDK", { t
     await bob.keyboard.press('Enter');
     await expect(ada.locator('main p')).toHaveText(['ada: Lunch at noon?', 'bob: Yes']);
 
+    const forger = await context.newPage();
+    const token = await (await fetch(`${url}/token?user=eve`, { method: 'POST' })).text();
+    await forger.route('**/token*', (route) => route.fulfill({ body: token.replace(/[^.]+$/, 'A'.repeat(43)) }));
+    await forger.goto(url);
+    await expect(forger.getByRole('alert')).toContainText('invalid token');
+
     const shown = new Set<string>();
     const show = (...values: unknown[]) => shown.add(JSON.stringify(values));
     const given = {
