@@ -196,9 +196,12 @@ test('a message without an answer is stored once, the page lists once for each c
   await expect(ada.messages).toHaveCount(50);
   await expect(page).toHaveTitle('Chat');
   await ada.press('Older messages');
+  const texts = messages.map((_, number) => `${number}`);
+  await expect(ada.messages).toHaveText(texts);
   await ada.write('once');
-  await expect(ada.messages).toHaveText([...messages.map((_, number) => `${number}`), 'once']);
   await expect(page.locator('.preview')).toHaveText(['You: once']);
+  // The reconnect loads as many messages as were shown, so the oldest may give way to the new one.
+  await expect.poll(async () => (await ada.messages.allTextContents()).slice(-55)).toEqual([...texts.slice(1), 'once']);
   expect([...new Set(sends)]).toEqual(['"seen":55']);
   expect(lists).toBeLessThanOrEqual(2);
 
