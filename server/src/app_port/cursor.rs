@@ -61,7 +61,8 @@ impl Cursor {
         };
         following.reader.use_known_end(TopicEnd {
             log_start_offset: following.start,
-            next_offset: following.end + 1,
+            // All earlier records come from the log, because the gateway's copies may be of records that are gone.
+            next_offset: following.high_watermark + 1,
             origin,
             cluster: following.epoch.cluster.clone(),
         });

@@ -53,6 +53,8 @@ pub(crate) struct Following {
     pub start: u64,
     /// The reader has caught up when it has delivered this offset.
     pub end: u64,
+    /// The topic's last offset at the start. The records after `end` up to it are gone or hidden.
+    pub high_watermark: u64,
     pub is_recovered: bool,
 }
 
@@ -92,6 +94,7 @@ impl Store {
             news_index: self.people.news_index(),
             is_recovered: resumed.is_some(),
             start: extent.log_start_offset,
+            high_watermark: extent.high_watermark,
             epoch: extent.epoch,
             offset,
             end,

@@ -261,6 +261,42 @@ fn changes_leave_with_a_replaced_message() {
     });
 }
 
+/// Offset 3 is the room's last record. It leaves without a notice, while the gateway still has it in memory.
+fn check_recovery_passes_the_last_record(add_and_remove: impl FnOnce(&Rig, &mut User)) {
+    let rig = Rig::new(&[]);
+    let [mut ada, mut bob] = ["ada", "bob"].map(|name| join(&rig, name));
+    ada.subscribe(ROOM).unwrap();
+    ada.send(ROOM, "1", "first").unwrap();
+    ada.send(ROOM, "2", "second").unwrap();
+    add_and_remove(&rig, &mut ada);
+    wait_for("the removal", TIMEOUT, || {
+        (!history(&mut ada).contains(&3)).then_some(())
+    });
+    let epoch = page(&mut bob, json!({}))["epoch"].take();
+    let saved = json!({"channel": ROOM, "recover": true, "offset": 2, "epoch": epoch});
+    assert_eq!(bob.ask("subscribe", &saved).unwrap()["recovered"], true);
+    ada.send(ROOM, "4", "later").unwrap();
+    assert_eq!(bob.next_push()["pub"]["offset"], 4);
+}
+
+#[test]
+fn a_recovery_passes_a_last_edit_whose_message_is_purged() {
+    check_recovery_passes_the_last_record(|rig, ada| {
+        edit(ada, 1, "edited").unwrap();
+        while ada.pushes.len() < 3 {
+            ada.receive().unwrap();
+        }
+        rig.backend_request("POST", &format!("/api/topics/{ROOM}/purge"), r#"{"before":2}"#);
+    });
+}
+
+#[test]
+fn a_recovery_passes_a_last_message_that_has_expired() {
+    check_recovery_passes_the_last_record(|rig, _| {
+        publish(rig, "?ttl_ms=3000", ("wiber-header-sender", "ada"));
+    });
+}
+
 #[test]
 fn an_erased_persons_reactions_end() {
     let rig = Rig::new(&[]);

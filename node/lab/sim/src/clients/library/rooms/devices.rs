@@ -99,7 +99,7 @@ fn new_reader(gateway: &RoomGateway, topic: &str, offset: u64, opened: &Opened) 
     let created_index = opened.epoch.created_index();
     reader.use_known_end(TopicEnd {
         log_start_offset: opened.log_start_offset,
-        next_offset: offset.max(opened.newest) + 1,
+        next_offset: opened.high_watermark + 1,
         origin: OriginLine {
             created_index,
             applied_index: created_index.unwrap_or(opened.log_index),
