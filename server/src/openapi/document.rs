@@ -1,6 +1,6 @@
 //! Assembles the OpenAPI document.
 
-use schemars::generate::SchemaSettings;
+use schemars::{generate::SchemaSettings, transform::ReplaceConstValue};
 use serde_json::{Value, json};
 use wiber_api::{service::HISTORY_LIMIT, view};
 use wiber_protocol::status;
@@ -27,7 +27,8 @@ const LINKED_CONSTANTS: [(&str, usize); 8] = [
 
 /// Returns the document for `routes`.
 pub(super) fn document(routes: &[Route], security: &Security<'_>) -> Value {
-    let mut settings = SchemaSettings::draft2020_12();
+    // The client of openapi-python-client refuses all but the first of several `const` values.
+    let mut settings = SchemaSettings::draft2020_12().with_transform(ReplaceConstValue::default());
     settings.definitions_path = schemas::SCHEMAS_PATH.into();
     let mut generator = settings.into_generator();
     let mut paths = json!({});

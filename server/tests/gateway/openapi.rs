@@ -107,6 +107,13 @@ fn the_reference_shows_every_operation_and_has_no_dead_links() {
 }
 
 #[test]
+fn each_word_of_an_enum_is_described_as_generators_and_the_reference_need_it() {
+    let home = TestGateway::new(1);
+    assert!(!home.get("/api/openapi.json").text().contains(r#""const":"#));
+    assert!(home.get("/api/docs").text().contains(r#"<code>"flush"</code>"#));
+}
+
+#[test]
 fn only_errors_under_api_have_a_code() {
     let home = TestGateway::new(1);
     for (method, path, code) in [
