@@ -38,6 +38,7 @@ function filesWith(rig: Rig, text: string): string[] {
 class Story {
   /** The messages that users have sent and that were deleted afterwards. Each text is also the id. */
   readonly deleted: { user: string; call: { channel: string; data: string }; offset: number }[] = [];
+  readonly erased: string[] = [];
 
   constructor(readonly backend: Backend) {}
 
@@ -64,7 +65,8 @@ class Story {
     await chat.send(DIRECT, 'bob', 'hello');
     await this.sendDoomed('ada', ROOM, 'secret-old-in-room');
     await this.sendDoomed('ada', DIRECT, 'secret-old-in-conversation');
-    await chat.send(ROOM, 'eve', 'secret-old-of-eve');
+    const oldOfEve = await chat.send(ROOM, 'eve', 'secret-old-of-eve');
+    this.erased.push(`${ROOM} ${oldOfEve.offset}`);
     for (const _ of range(FILLER.count)) await client.publish('filler', FILLER.text);
     await chat.addParticipant(ROOM, 'cy', { allow: ['sub', 'hst'] });
     await chat.send(ROOM, 'bob', 'welcome');
@@ -128,7 +130,7 @@ class Story {
       await this.expectRulesHold();
       expect(await this.state()).toEqual(before);
       expect(JSON.stringify(before)).not.toContain('secret');
-      await this.backend.expectOneJobEach([ROOM, EMPTIED, DIRECT]);
+      await this.backend.expectOneJobEach([ROOM, EMPTIED, DIRECT], this.erased);
     });
   }
 }

@@ -68,9 +68,12 @@ export class Backend {
     }
   }
 
-  /** Waits until each message has exactly one job. A deleted message may have none, and a notice must have none. */
-  async expectOneJobEach(channels: string[]): Promise<void> {
-    const [expected, deleted] = [[] as string[], new Set<string>()];
+  /**
+   * Waits until each message has exactly one job. A deleted message may have none, and a notice must have none.
+   * The notice of an erasure names only its newest message, so `erased` has the others, as `channel offset`.
+   */
+  async expectOneJobEach(channels: string[], erased: string[] = []): Promise<void> {
+    const [expected, deleted] = [[] as string[], new Set(erased)];
     for (const channel of channels) {
       for (const { offset, sender, quiet, deletes } of await this.history(channel)) {
         if (deletes === null) expected.push(`${channel} ${offset} ${sender} ${quiet}`);
