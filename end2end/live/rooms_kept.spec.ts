@@ -38,6 +38,7 @@ function filesWith(rig: Rig, text: string): string[] {
 class Story {
   /** The messages that users have sent and that were deleted afterwards. Each text is also the id. */
   readonly deleted: { user: string; call: { channel: string; data: string }; offset: number }[] = [];
+  /** The erased messages that no notice names. */
   readonly erased: string[] = [];
 
   constructor(readonly backend: Backend) {}

@@ -36,6 +36,7 @@ def stop_the_jobs(gateway: Gateway, node: Nodes) -> None:
     gateway.program.await_end()
     node.kill()
     node.start()
+    # This read waits until the node serves again.
     node.records("chat")
 
 

@@ -293,7 +293,7 @@ fn a_recovery_passes_a_last_edit_whose_message_is_purged() {
 #[test]
 fn a_recovery_passes_a_last_message_that_has_expired() {
     check_recovery_passes_the_last_record(|rig, _| {
-        publish(rig, "?ttl_ms=3000", ("wiber-header-sender", "ada"));
+        publish(rig, "?ttl_ms=1000", ("wiber-header-sender", "ada"));
     });
 }
 

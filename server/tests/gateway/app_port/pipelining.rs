@@ -102,7 +102,7 @@ fn a_burst_of_pushes_keeps_its_order_and_loses_no_command() {
         scope.spawn(|| (0..PUSHES).for_each(|_| rig.publish(CONVERSATION_TOPIC, "bob: hi")));
         for offset in 1..=PUSHES {
             assert_eq!(ada.next_push()["pub"]["offset"], offset);
-            // By now the pushes wait to share their writes, so this command arrives during a wait.
+            // Pushes that come this fast usually wait to share their writes, and this command then ends a wait.
             if offset % 20 == 0 {
                 ada.subscribe(&format!("dm:ada:u{offset}")).unwrap();
             }
