@@ -78,7 +78,7 @@ spec:
             allowPrivilegeEscalation: false
             capabilities: { drop: [ALL] }
           # A node at all its limits. docs/operate/kubernetes.md#memory has smaller sizes.
-          resources: { requests: { cpu: 250m, memory: 5Gi } }
+          resources: { requests: { cpu: 250m, memory: 6Gi } }
           # A node answers this at once, also while it reads its log or has no majority.
           livenessProbe: { httpGet: { path: /healthz, port: 9201 }, timeoutSeconds: 5, failureThreshold: 6 }
           readinessProbe: { httpGet: { path: /readyz, port: 9201 }, timeoutSeconds: 6, periodSeconds: 2 }
