@@ -1,4 +1,4 @@
-# Publishes Wiber when a tag such as v0.5.0 is pushed. Started by hand, it builds and tries everything, and publishes nothing.
+# Publishes Wiber when a tag such as v0.7.0 is pushed. Started by hand, it builds and tries everything, and publishes nothing.
 # The logic is in ./dev and node/package/release. docs/internals/releasing.md says what to set up first.
 name: release
 

@@ -12,7 +12,7 @@ more_targets="--bins --test sim --test time --test suite"
 # A Rust test moves from `main` to `more` if its name contains any of these strings.
 more_rust="money:: security:: monitoring:: ten_thousand_ behind_200_000 full_disk random:: random_logs_ liveness:: restores::
   index::tests:: $(printf 'cluster::%s:: ' jetstream rates damage new_cluster pressure restored machines retention)
-  $(printf 'released::format_%s:: ' 1 2 3 4 5 6) tests::released:: old_groups:: table::list:: backlog::window:: raft::suite::
+  $(printf 'released::format_%s:: ' 1 2 3 4 5 6 7) tests::released:: old_groups:: table::list:: backlog::window:: raft::suite::
   consumers::tests::lanes:: consumers::tests::fates:: read::selection:: read::matching:: committed::tests:: generated_expressions
   $(printf 'cluster::%s:: ' hung_disk configuration log_format) $(printf 'line::%s:: ' groups::leaders libraries schedules)
   app_port::recovery:: app_port::staleness:: slow_readers:: worker_loop:: lost_nodes::"

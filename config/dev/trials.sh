@@ -2,9 +2,9 @@
 # The tests that take too long for `./dev test --all`, or need other builds.
 
 # Every later version must run beside these releases, and open their data.
-releases="a2336d8 df23b53e cb5e3030 6999ccec a80f61d9 75adc23c 13e8c139"
+releases="a2336d8 df23b53e cb5e3030 6999ccec a80f61d9 75adc23c 13e8c139 aed63070"
 # Today's libraries must pass the unchanged tests of these releases, and keep their surfaces.
-library_releases="75adc23c 13e8c139"
+library_releases="75adc23c 13e8c139 aed63070"
 
 # Runs the randomised searches of `./dev test` at sizes large enough to find rare bugs.
 trials() {

@@ -11,7 +11,7 @@ from pathlib import Path
 import player
 
 #: The pages from outside docs/, with their names in the site.
-TOP_PAGES = {"README.md": "index.md", "ARCHITECTURE.md": "architecture.md"}
+TOP_PAGES = {"README.md": "index.md", "ARCHITECTURE.md": "architecture.md", "CHANGELOG.md": "changelog.md"}
 CODE_BLOCK = re.compile(r"(^ *```.*?^ *```$)", re.DOTALL | re.MULTILINE)
 BLOCK_BODY = r"\n(?:(?!```).*\n)*```\n"
 BOTH_LANGUAGES = re.compile(rf"^(```python{BLOCK_BODY})\n*(```(?:ts|js){BLOCK_BODY})", re.MULTILINE)

@@ -124,6 +124,7 @@ nav:
           - reference/nodes.md
           - reference/backup.md
           - reference/metrics.md
+          - changelog.md
           - reference/versions.md
       - Libraries:
           - reference/python/wiber.md

@@ -53,9 +53,9 @@ pub mod work;
 pub mod work_op;
 
 /// The version of Wiber's programs, which is the workspace's version. This crate has a version of its own.
-pub const VERSION: &str = "0.5.0";
+pub const VERSION: &str = "0.7.0";
 
-/// Returns what `--version` prints after the name of a program, such as `0.5.0 (05014e4e)`.
+/// Returns what `--version` prints after the name of a program, such as `0.7.0 (05014e4e)`.
 pub fn version_line(commit: &str) -> String {
     format!("{VERSION} ({commit})")
 }

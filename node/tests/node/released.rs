@@ -9,6 +9,7 @@ pub(crate) mod format_4;
 pub(crate) mod format_5;
 pub(crate) mod format_6;
 pub(crate) mod format_7;
+pub(crate) mod format_8;
 
 use std::{fs, path::Path};
 

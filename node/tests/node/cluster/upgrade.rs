@@ -16,7 +16,7 @@ use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 use self::{members::Members, served::FeatureRounds};
 use crate::{
     cluster::{addresses, assert_complete},
-    released::{format_2, format_3, format_4, format_5, format_6, format_7},
+    released::{format_2, format_3, format_4, format_5, format_6, format_7, format_8},
     support::{NODE, TIMEOUT, cluster::Cluster, publisher::Publishers, rows::parse_rows, wait_for},
 };
 
@@ -253,6 +253,14 @@ fn from_format_7_rooms_blocks_and_replaced_jobs_survive_the_upgrade() {
     let mut cluster = Cluster::open_released_with(format_7::ARCHIVE, &released_binary());
     upgrade_under_load(&mut cluster);
     format_7::check_released_data(&cluster);
+}
+
+#[test]
+#[ignore = "needs a released node: ./dev upgrade"]
+fn from_format_8_edits_reactions_and_settings_survive_the_upgrade() {
+    let mut cluster = Cluster::open_released_with(format_8::ARCHIVE, &released_binary());
+    upgrade_under_load(&mut cluster);
+    format_8::check_chats(&cluster);
 }
 
 #[test]

@@ -168,7 +168,7 @@ export class Client {
  * The default clients, shared by all loaded copies of this library version, so that a hot reload opens no new
  * connections.
  */
-const defaults = shared("clients.0.5.0", new Map<string, Client>());
+const defaults = shared("clients.0.7.0", new Map<string, Client>());
 
 /** Returns the client for the current environment variables. A queue without a client uses it. */
 export function defaultClient(): Client {
