@@ -80,7 +80,7 @@ pub struct Broker {
     configured: Vec<Member>,
     form_without: Vec<String>,
     join_only: bool,
-    expected_cluster: Option<ClusterId>,
+    expected_cluster: Option<crate::cluster::membership::discovery::ExpectedCluster>,
     given_up_entry: Option<u64>,
     local: Arc<LocalNode>,
     links: Arc<Links>,
@@ -98,6 +98,8 @@ pub struct Broker {
     pull_turns: Turns<wiber_state::Key>,
     /// By topic and person. Of the reactions that one person makes at once, `apply` would store only the first.
     pub(crate) reaction_turns: Turns<(String, String)>,
+    /// By person, for the calls that search the log.
+    pub(crate) search_turns: Turns<String>,
     pub(crate) consumers: consumers::Consumers,
     routes: Arc<RouteCache>,
     pub(crate) atomic_batches: Mutex<Batches>,
@@ -120,6 +122,18 @@ impl Broker {
     /// Returns the replica, even if the node is out of service. Returns `None` until the node has opened its log.
     pub(crate) fn replica(&self) -> Option<Arc<Replica>> {
         self.replica.get()
+    }
+
+    /// Returns how many files the index keeps open. Their number grows with the log.
+    pub fn open_index_files(&self) -> usize {
+        self.replica()
+            .map_or(0, |replica| replica.index.locators.current().open_files())
+    }
+
+    /// Waits until the node has opened its log, and returns the id of its cluster.
+    pub async fn await_cluster_id(&self) -> Option<ClusterId> {
+        self.await_replica().await;
+        self.local.identity.ids().0
     }
 
     /// Waits until the node has opened its log.

@@ -41,6 +41,7 @@ pub use wiber_state::{Committed, HISTOGRAM_BOUNDS_MS, Key, Kind, NameTotals, Que
 pub use self::{
     broker::{Broker, Joining, NotOpened, PeerOutcome, Start, consumers},
     cluster::{
+        membership::discovery::ExpectedCluster,
         membership::operator::{ChangeError, Operator},
         new_cluster,
     },

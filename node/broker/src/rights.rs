@@ -94,11 +94,11 @@ impl GrantedTopics {
     }
 
     fn contain(&self, topic: &str) -> bool {
-        self.0.iter().any(|granted| granted.matches(topic))
+        self.0.iter().any(|granted| granted.includes(topic))
     }
 
     fn cover(&self, pattern: &str) -> bool {
-        self.0.iter().any(|granted| granted.covers(pattern))
+        self.0.iter().any(|granted| granted.includes_all(pattern))
     }
 }
 
@@ -135,11 +135,20 @@ impl User {
 impl Rights {
     /// Returns an empty set of rights, for a port's tasks that act for no user.
     pub fn none() -> Self {
+        Self::only_managing(GrantedTopics::default())
+    }
+
+    /// Returns the rights to watch and to operate the cluster, without reading or publishing a message.
+    pub fn without_messages() -> Self {
+        Self::only_managing(GrantedTopics(Pattern::new(">").into_iter().collect()))
+    }
+
+    fn only_managing(manage: GrantedTopics) -> Self {
         Self::Of(Arc::new(User {
             name: "-".to_owned(),
             publish: GrantedTopics::default(),
             subscribe: GrantedTopics::default(),
-            manage: GrantedTopics::default(),
+            manage,
             monitor: false,
             inbox: GrantedTopics::default(),
         }))

@@ -12,6 +12,7 @@ mod compat;
 pub(crate) mod disk_space;
 mod forwarder;
 mod growth;
+pub(crate) mod joins;
 pub(crate) mod log_format;
 mod marker_waits;
 pub(crate) mod memory;
@@ -196,6 +197,32 @@ impl PendingBatch {
         } else {
             self.records.extend(records);
         }
+    }
+
+    /// Removes each record that has an outcome in `refusals`. If no record is left, answers the submitters and returns
+    /// `None`.
+    fn without_refused(mut self, refusals: Vec<Option<PublishOutcome>>) -> Option<Self> {
+        let mut earlier = std::mem::take(&mut self.refused).into_iter().peekable();
+        for (at, (record, refusal)) in std::mem::take(&mut self.records)
+            .into_iter()
+            .zip(refusals)
+            .enumerate()
+        {
+            while let Some((_, outcome)) = earlier.next_if(|(position, _)| *position == at) {
+                self.refused.push((self.records.len(), outcome));
+            }
+            match refusal {
+                Some(outcome) => self.refused.push((self.records.len(), outcome)),
+                None => self.records.push(record),
+            }
+        }
+        let end = self.records.len();
+        self.refused.extend(earlier.map(|(_, outcome)| (end, outcome)));
+        if self.records.is_empty() {
+            self.finish_each(Vec::new(), PublishResult::Committed);
+            return None;
+        }
+        Some(self)
     }
 
     fn is_empty(&self) -> bool {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde_json::json;
 use wiber_client::{Client, Json, Report, SettingsChange};
 use wiber_protocol::chat::export::{PAUSE_LINE, RESUME_LINE};
 
@@ -56,7 +56,7 @@ enum Action {
         hidden: Option<bool>,
         /// Up to 256 bytes of JSON for the application; null removes them
         #[arg(long, value_name = "JSON", value_parser = parse_json)]
-        own: Option<Value>,
+        own: Option<Json>,
     },
     /// Add a job with all versions of a message to a queue, in a person's name
     #[command(after_help = exit_codes!("if the report is in the queue", "if not, or if the result is unknown"))]
@@ -82,14 +82,14 @@ struct Row {
     person: String,
 }
 
-pub(crate) fn parse_json(text: &str) -> Result<Value, String> {
+pub(crate) fn parse_json(text: &str) -> Result<Json, String> {
     serde_json::from_str(text)
         .map_err(|error| format!("expected JSON, in which a text has double quotes: {error}"))
 }
 
 /// Takes `null` for no value.
-pub(crate) fn optional_json(value: &Value) -> Option<Json> {
-    (!value.is_null()).then(|| value.into())
+pub(crate) fn optional_json(value: &Json) -> Option<Json> {
+    (value.as_str() != "null").then(|| value.clone())
 }
 
 pub(crate) fn print_change(changed: bool, what: &str, json: bool) -> anyhow::Result<()> {

@@ -2,8 +2,11 @@
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
-use wiber_client::{Client, Consistency, DirectMessage, Grant, History, ListedRoom, Participant, RightSet};
+use serde_json::json;
+use wiber_client::{
+    Client, Consistency, DirectMessage, GrantChange, History, ListedRoom, Participant, RightSet,
+};
+use wiber_protocol::chat::labels::Json;
 use wiber_protocol::chat::rooms::{MAX_PAGE, check_room};
 
 use crate::{
@@ -38,16 +41,16 @@ enum Action {
     /// List all rooms. This is the default; `wiber dm list NAME` lists those of one person
     #[command(after_help = exit_codes!("if a majority answered", "if not"))]
     List,
-    /// Add participants, or replace both their rights and their history. The first one makes the topic a room, in which tokens grant nothing
+    /// Add participants, or change their options. An option that is left out stays as it is. The first one makes the topic a room, in which tokens grant nothing
     #[command(after_help = exit_codes!("if all are in the room", "if not; it is safe to repeat the command"))]
     Add {
         #[command(flatten)]
         who: People,
-        /// Their rights, with commas: sub, pub, hst and prs; or none
-        #[arg(long, value_name = "RIGHTS", default_value = "sub,pub,hst,prs", value_parser = str::parse::<RightSet>)]
-        allow: RightSet,
-        #[arg(long, value_name = "WHICH", help = "Which messages they may read: all or since_joining", default_value = "since_joining", value_parser = str::parse::<History>)]
-        history: History,
+        /// Their rights, with commas: sub, pub, hst and prs; or none [default for a newcomer: all four]
+        #[arg(long, value_name = "RIGHTS", value_parser = str::parse::<RightSet>)]
+        allow: Option<RightSet>,
+        #[arg(long, value_name = "WHICH", help = "Which messages they may read: all or since_joining [default for a newcomer: `since_joining`]", value_parser = str::parse::<History>)]
+        history: Option<History>,
     },
     /// Print a room's data, such as its title, or replace it
     #[command(after_help = exit_codes!("if the data is printed or stored", "if not, or if the result is unknown"))]
@@ -57,7 +60,7 @@ enum Action {
         room: String,
         /// Up to 1 KiB of JSON, such as '{"title": "Team"}'; null removes the data
         #[arg(value_name = "JSON", value_parser = parse_json)]
-        data: Option<Value>,
+        data: Option<Json>,
     },
     /// Remove participants. They get no later message
     #[command(after_help = exit_codes!("if none of them is in the room", "if not; it is safe to repeat the command"))]
@@ -168,7 +171,7 @@ pub(crate) fn run(options: &RoomsOptions) -> anyhow::Result<()> {
                 add(
                     &client,
                     who,
-                    Grant {
+                    GrantChange {
                         allow: *allow,
                         history: *history,
                     },
@@ -176,7 +179,7 @@ pub(crate) fn run(options: &RoomsOptions) -> anyhow::Result<()> {
                 )
                 .await
             }
-            Action::Data { room, data: None } => print_json(&json!(client.room_data(room).await?)).map(drop),
+            Action::Data { room, data: None } => print_json(&client.room_data(room).await?).map(drop),
             Action::Data {
                 room,
                 data: Some(data),
@@ -241,11 +244,11 @@ async fn show(client: &Client, room: &str, json: bool) -> anyhow::Result<()> {
 async fn add(
     client: &Client,
     People { room, people }: &People,
-    grant: Grant,
+    change: GrantChange,
     json: bool,
 ) -> anyhow::Result<()> {
     for person in people {
-        let added = client.add_participant(room, person, grant).await;
+        let added = client.add_participant(room, person, change).await;
         let added = added.with_context(|| format!("cannot add {person} to {room}"))?;
         if json {
             print_json(&json!(added))?;

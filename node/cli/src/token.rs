@@ -2,6 +2,7 @@
 //! a gateway.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     time::Duration,
@@ -11,8 +12,9 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use data_encoding::BASE64URL_NOPAD;
 use ring::hmac;
-use serde_json::{Map, Value};
+use serde_json::json;
 use wiber_net::secrets::key_file::KeyFile;
+use wiber_protocol::chat::labels::Json;
 
 use crate::{certs, dm::parse_person, exit::usage_error, exit_codes, nodes, output, when};
 
@@ -35,8 +37,8 @@ pub(crate) struct TokenOptions {
     #[arg(long, value_name = "CALLS", value_delimiter = ',', value_parser = ["participants", "leave", "block", "unblock", "delete", "edit", "react", "set", "blocks", "report"])]
     calls: Vec<String>,
     /// Further claims, as a JSON object
-    #[arg(long, value_name = "JSON", value_parser = |text: &str| serde_json::from_str::<Map<String, Value>>(text))]
-    claims: Option<Map<String, Value>>,
+    #[arg(long, value_name = "JSON", value_parser = |text: &str| serde_json::from_str::<BTreeMap<String, Json>>(text))]
+    claims: Option<BTreeMap<String, Json>>,
     /// The gateway's file of secrets. The token is signed with the first secret in it [default: the file of `wiber up`]
     #[arg(long, env = "WIBER_APP_SECRET_FILE", value_name = "FILE")]
     app_secret_file: Option<PathBuf>,
@@ -47,6 +49,7 @@ pub(crate) fn ensure_secret(data_root: &Path) -> anyhow::Result<PathBuf> {
     let path = data_root.join(SECRET_FILE);
     if !path.exists() {
         fs::create_dir_all(data_root).with_context(|| format!("cannot create {}", data_root.display()))?;
+        wiber_net::data_root::keep_out_of_git(data_root, None);
         certs::write_random(&path)?;
     }
     Ok(path)
@@ -97,17 +100,16 @@ pub(crate) fn run(options: &TokenOptions) -> anyhow::Result<()> {
         options.claims.clone().unwrap_or_default(),
         chrono::Utc::now().timestamp(),
     );
-    claims.insert("sub".into(), options.user.as_str().into());
+    claims.insert("sub".into(), Json::from(&json!(options.user)));
     if !options.calls.is_empty() {
-        claims.insert("calls".into(), options.calls.clone().into());
+        claims.insert("calls".into(), Json::from(&json!(options.calls)));
     }
-    claims.entry("iat").or_insert(now_s.into());
-    claims
-        .entry("exp")
-        .or_insert(now_s.saturating_add_unsigned(options.ttl.as_secs().max(1)).into());
+    let end_s = now_s.saturating_add_unsigned(options.ttl.as_secs().max(1));
+    claims.entry("iat".into()).or_insert(Json::from(&json!(now_s)));
+    claims.entry("exp".into()).or_insert(Json::from(&json!(end_s)));
     let parts = [
         r#"{"alg":"HS256","typ":"JWT"}"#.to_owned(),
-        Value::from(claims).to_string(),
+        serde_json::to_string(&claims)?,
     ];
     let signed = parts
         .map(|part| BASE64URL_NOPAD.encode(part.as_bytes()))

@@ -119,7 +119,8 @@ pub use wiber_protocol::{
         message::{Message as ChatMessage, MessagePage, Reaction},
         requests::{Amendment, MessagesQuery, Report, Reported, Stored, Window},
         rooms::{
-            BlockPage, Grant, History, ListedRoom, Participant, ParticipantPage, Right, RightSet, RoomPage,
+            BlockPage, Grant, GrantChange, History, ListedRoom, Participant, ParticipantPage, Right,
+            RightSet, RoomPage,
         },
     },
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},

@@ -5,7 +5,7 @@ use wiber_protocol::{
     chat::{
         calls::{Call, Declined, Reply},
         requests::{Request, Response},
-        rooms::{Grant, Participant, ParticipantPage, RoomPage},
+        rooms::{GrantChange, Participant, ParticipantPage, RoomPage},
     },
     line::LineError,
 };
@@ -67,17 +67,21 @@ impl Client {
         })
     }
 
-    /// Adds a participant to a room, or replaces their grant. The first participant makes the topic a room, in which
-    /// tokens grant nothing.
+    /// Adds a participant to a room, or changes their options. A [`GrantChange`] can leave options as they are. The first
+    /// participant makes the topic a room, in which tokens grant nothing.
     pub async fn add_participant(
         &self,
         room: &str,
         user: &str,
-        grant: Grant,
+        change: impl Into<GrantChange>,
     ) -> Result<Participant, RoomError> {
-        let (room, person) = (room.to_owned(), user.to_owned());
-        self.call_as_backend(Call::Join { room, person, grant }, Reply::joined)
-            .await
+        let request = Request::add_participant(room.to_owned(), user.to_owned(), change.into());
+        self.request_as_backend(
+            request,
+            |response| response.reply()?.joined(),
+            Declined::NeedsFormat,
+        )
+        .await
     }
 
     /// Removes a participant, who gets no later message. Returns false if the user was not in the room.

@@ -2,10 +2,11 @@
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde::{Deserialize, Deserializer, de::DeserializeOwned, de::Error as _};
-use serde_json::{Value, value::RawValue};
+use serde_json::Value;
 use wiber_protocol::chat::{
     data::Data,
     labels::Json,
+    raw::RawJson,
     requests::parse_arguments,
     rooms::{History, RightSet},
 };
@@ -119,7 +120,7 @@ pub(crate) struct Message {
     pub id: Option<Name>,
     pub user: Option<Name>,
     pub time: Time,
-    data: Box<RawValue>,
+    data: RawJson,
     encoding: Option<String>,
     pub quiet: Option<Flag>,
     pub edited: Option<Time>,
@@ -146,7 +147,7 @@ pub(crate) struct Block {
 
 impl Message {
     pub(crate) fn data(&self) -> anyhow::Result<Data> {
-        Ok(Data::from_json(self.data.get(), self.encoding.as_deref())?)
+        Ok(Data::from_stored_json(self.data.get(), self.encoding.as_deref())?)
     }
 }
 

@@ -14,6 +14,8 @@ pub mod list_lines;
 pub mod message;
 pub mod op;
 pub mod people;
+pub mod portable;
+pub mod raw;
 pub mod requests;
 pub mod rooms;
 pub mod update;

@@ -65,9 +65,11 @@ pub struct ConfigFile {
     pub tls: Option<TlsEntry>,
     /// The users and their rights. If this is `None`, every client has all rights.
     pub users: Option<Vec<UserEntry>>,
-    /// If true, a node does not warn that anyone can access it, and `users` is allowed without `tls`.
+    /// If true, a node listens beyond loopback without TLS or logins, and `users` is allowed without `tls`.
     #[serde(default)]
     pub insecure: bool,
+    /// Like `tls.trust_loopback`, for logins without TLS.
+    pub trust_loopback: Option<bool>,
     /// Additional host names that can reach any of the nodes, such as the name of a load balancer.
     #[serde(default)]
     pub aliases: Vec<String>,

@@ -3,10 +3,14 @@
 //! Dots separate the parts of a topic name and of a pattern. In a pattern, the part `*` matches exactly one part. The
 //! part `>` must be the last one and matches one or more parts. A pattern without `*` and `>` matches only the topic
 //! with that name. The syntax and its meaning are those of NATS subjects.
+//!
+//! Subscriptions and rights have one more rule: a first `*` matches no conversation. Users choose the names in a
+//! conversation's topic, so a message to `x.paid` would otherwise reach the subscribers of `*.paid`.
 
 mod map;
 
 pub use self::map::PatternMap;
+use crate::topic_op::CONVERSATION_PREFIX;
 
 /// A topic name or a topic pattern, as a single word.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -69,6 +73,21 @@ impl Pattern {
         // in `>`, `self` must end in `>` too.
         let is_open_ended = |pattern: &str| pattern.rsplit('.').next() == Some(TAIL_WILDCARD);
         self.matches(other) && (is_open_ended(&self.0) || !is_open_ended(other))
+    }
+
+    /// Returns whether a subscription or a right with this pattern includes the topic.
+    pub fn includes(&self, topic: &str) -> bool {
+        !self.passes_over(topic) && self.matches(topic)
+    }
+
+    /// Returns whether a right with this pattern includes every topic that the pattern `other` includes.
+    pub fn includes_all(&self, other: &str) -> bool {
+        !self.passes_over(other) && self.covers(other)
+    }
+
+    /// Returns whether `name` begins as a conversation does, and the first part of this pattern is `*`.
+    fn passes_over(&self, name: &str) -> bool {
+        matches!(self.0.as_bytes(), b"*" | [b'*', b'.', ..]) && name.starts_with(CONVERSATION_PREFIX)
     }
 
     /// Returns whether some topic name matches both patterns.

@@ -320,6 +320,8 @@ mutants! {
     ChatImportNotFenced,
     /// An erasure does not learn who wrote in a topic before it became a room.
     SurveyMissesSenders,
+    /// The leader fills in the kept options of a participant while an earlier change of theirs is not yet applied.
+    JoinIgnoresPendingChange,
     /// A queue with events gets no job when a chat is purged or deleted.
     EmptiedUntold,
     /// Only the newest of the messages that one notice erases gets its job.

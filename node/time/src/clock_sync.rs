@@ -106,6 +106,15 @@ pub struct ClockSync {
 }
 
 impl ClockSync {
+    /// Returns how many nodes run on this machine, by their last answers. This node is one of them.
+    pub fn nodes_on_own_machine(&self) -> usize {
+        1 + self
+            .peers
+            .iter()
+            .filter(|peer| peer.runs_on(self.own.machine))
+            .count()
+    }
+
     /// Creates the state of a node that does not know its peers yet.
     pub fn new(own: ClockIdentity) -> Self {
         Self {

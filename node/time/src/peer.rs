@@ -343,11 +343,16 @@ impl Peer {
             .phi_excluding_pause(now_ns, self.heard?.next_after_ns, starved_ns)
     }
 
+    /// Returns whether the peer's last answer came from `machine`. 0 stands for an unknown machine.
+    pub(crate) fn runs_on(&self, machine: u64) -> bool {
+        machine != 0 && self.heard.is_some_and(|heard| heard.answer.machine == machine)
+    }
+
     /// Returns the exact offset of the peer's wall clock from this node's wall clock. Returns `None` unless both nodes
     /// run on the same machine. There they read the same clock, so the offset comes only from injected faults.
     pub fn true_offset_ns(&self, now: &Now, machine: u64) -> Option<i64> {
         let answer = self.heard?.answer;
-        let same = machine != 0 && machine == answer.machine;
+        let same = self.runs_on(machine);
         Some(
             answer
                 .injected_ns

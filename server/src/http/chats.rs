@@ -57,10 +57,6 @@ pub(super) fn routes() -> Routes<GatewayState> {
 }
 
 /// Reads a key that takes any JSON value. `null` counts as missing.
-fn any_json(params: &Params, name: &str) -> Result<Option<AnyJson>, ApiError> {
-    params.parsed(name, "any JSON value", |value| Some(value.into()))
-}
-
 #[derive(Serialize, JsonSchema)]
 struct RoomData {
     /// Up to 1 KiB. `null` for none.
@@ -71,7 +67,7 @@ impl FromParams for RoomData {
     const NAMES: &'static [&'static str] = &["data"];
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
-        let data = params.has("data").then(|| any_json(params, "data")).transpose()?;
+        let data = params.has("data").then(|| params.any_json("data"));
         Ok(Self {
             data: Params::given("data", data)?,
         })
@@ -126,7 +122,7 @@ impl FromParams for NewChatSettings {
             user: Params::given("user", params.checked("user", check_person)?)?,
             muted: switch("muted")?,
             hidden: switch("hidden")?,
-            own: params.has("own").then(|| any_json(params, "own")).transpose()?,
+            own: params.has("own").then(|| params.any_json("own")),
         })
     }
 }

@@ -6,7 +6,7 @@ use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize as _, Serialize};
 use wiber_client::{
-    Declined, Grant, History, Participant, ParticipantPage, Right, RightSet, RoomError, RoomPage,
+    Declined, GrantChange, History, Participant, ParticipantPage, Right, RightSet, RoomError, RoomPage,
 };
 use wiber_protocol::{
     chat::{
@@ -34,7 +34,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .summary("add_participant", "Add or change a participant")
         .details(
             "The first participant makes the topic a room, in which tokens grant nothing. \
-             A missing key gets its default, also for a user who is in the room already.",
+             A missing key stays as it is, and gets its default for a newcomer.",
         )
         .errors(&[409, 504, 507])
         .for_operate("DELETE /api/rooms/{room}/participants/{user}", remove)
@@ -141,9 +141,9 @@ async fn participants(
 
 #[derive(JsonSchema)]
 struct NewParticipant {
-    /// The user's rights in the room. The default is all four.
+    /// The user's rights in the room. A newcomer gets all four by default.
     allow: Option<Vec<Right>>,
-    /// Which messages the user may read. The default is `since_joining`.
+    /// Which messages the user may read. A newcomer gets `since_joining` by default.
     history: Option<History>,
 }
 
@@ -158,12 +158,12 @@ async fn add(
     _: QueryOf<NoParams>,
     JsonBody(new): JsonBody<NewParticipant>,
 ) -> Result<Json<Participant>, ApiError> {
-    let grant = Grant {
-        allow: new.allow.map_or(RightSet::ALL, RightSet::from),
-        history: new.history.unwrap_or_default(),
+    let change = GrantChange {
+        allow: new.allow.map(RightSet::from),
+        history: new.history,
     };
     let client = gateway.messages.running_client()?;
-    let added = client.add_participant(&room, &user, grant).await;
+    let added = client.add_participant(&room, &user, change).await;
     added.map(Json).map_err(change_error)
 }
 

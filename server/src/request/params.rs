@@ -9,11 +9,11 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use schemars::JsonSchema;
 use serde::{
     Deserialize,
-    de::{Deserializer, MapAccess, Visitor},
+    de::{Deserializer, Error as _, MapAccess, Visitor},
 };
-use serde_json::{Value, value::RawValue};
+use serde_json::Value;
 use wiber_protocol::{
-    chat::{data::Data, import::ImportLines},
+    chat::{data::Data, import::ImportLines, labels::Json, raw::RawJson},
     jobs::DeferScope,
     line::{Consistency, LineError, parse_seconds},
     quantity::{json_rounded_up, rounded_up},
@@ -23,6 +23,9 @@ use super::error::{self, ApiError};
 
 /// Maximum length of an invalid value in an error message, in characters. The rest is cut off.
 const MAX_SHOWN_CHARS: usize = 60;
+
+/// The keys whose values belong to the application. No content of theirs may fail the request's parsing, or change.
+const OPAQUE_KEYS: [&str; 3] = ["data", "own", "lines"];
 
 /// A rule for a text parameter: a description of the valid values for error messages, and a function that checks a
 /// value.
@@ -92,9 +95,8 @@ pub(crate) struct Params {
     values: Vec<(String, Value)>,
     /// How error messages refer to a parameter: as `parameter` in a query, and as `key` in a JSON object.
     noun: &'static str,
-    /// The value of the key `data` as it is written, if that can be the data of a message. In an import of chats, that
-    /// of `lines`.
-    raw_data: Option<Box<RawValue>>,
+    /// The values of [`OPAQUE_KEYS`], as they are written.
+    written: Vec<(String, RawJson)>,
 }
 
 impl Params {
@@ -103,7 +105,7 @@ impl Params {
         Self {
             values: pairs.into_iter().map(value).collect(),
             noun: "parameter",
-            raw_data: None,
+            written: Vec::new(),
         }
     }
 
@@ -120,8 +122,7 @@ impl Params {
     /// Parses a JSON object, and skips a leading byte order mark. The error message lists the expected `names`.
     pub(crate) fn from_json(json: &[u8], names: &[&str]) -> Result<Self, ApiError> {
         let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
-        let read = serde_json::from_slice(json).map(|Pairs(values)| values);
-        let values = read.or_else(|error| {
+        let Pairs { values, written } = serde_json::from_slice(json).or_else(|error| {
             if let Some(mended) = broken_text::read(json) {
                 return mended;
             }
@@ -135,18 +136,10 @@ impl Params {
                 "Expected a JSON object with {known}{reason}."
             )))
         })?;
-        let has_data = names.contains(&"encoding") && values.iter().any(|(name, _)| name == "data");
-        // A repeated key fails here, and is named by `check_names`.
-        let raw_data = has_data
-            .then(|| serde_json::from_slice::<RawData>(json).ok())
-            .flatten();
-        let raw_lines = (names.contains(&"lines"))
-            .then(|| serde_json::from_slice::<RawLines>(json).ok())
-            .flatten();
         Ok(Self {
             values,
             noun: "key",
-            raw_data: raw_data.map(|raw| raw.data).or(raw_lines.map(|raw| raw.lines)),
+            written,
         })
     }
 
@@ -168,7 +161,7 @@ impl Params {
                 Self {
                     values,
                     noun: "key",
-                    raw_data: None,
+                    written: Vec::new(),
                 }
                 .read()
                 .map_err(|error| error.with("index", index))
@@ -285,11 +278,24 @@ impl Params {
         self.parsed(name, "base64", |data| BASE64_STANDARD.decode(data.as_str()?).ok())
     }
 
+    fn written(&self, name: &str) -> Option<&RawJson> {
+        let found = self.written.iter().find(|(known, _)| known == name);
+        found.map(|(_, raw)| raw)
+    }
+
+    /// Returns one of [`OPAQUE_KEYS`] that takes any JSON value. `null` counts as absent.
+    pub(crate) fn any_json(&self, name: &str) -> Option<Json> {
+        self.written(name)
+            .filter(|raw| raw.get() != "null")
+            .map(Json::from)
+    }
+
     /// Returns the key `data` as the data of a message, with regard to the key `encoding`. `null` is a value.
     pub(crate) fn message_data(&self, name: &str) -> Result<Option<Data>, ApiError> {
         let encoding = self.text("encoding")?;
-        let raw = self.raw_data.as_ref().filter(|_| self.has(name));
-        let data = raw.map(|raw| Data::from_json(raw.get(), encoding.as_deref()));
+        let data = self
+            .written(name)
+            .map(|raw| Data::from_json(raw.get(), encoding.as_deref()));
         data.transpose()
             .map_err(|error| ApiError::invalid(format!("{error}.")))
     }
@@ -297,7 +303,7 @@ impl Params {
     /// Returns the key `lines` of an import of chats.
     pub(crate) fn import_lines(&self) -> Result<Option<Vec<String>>, ApiError> {
         self.parsed("lines", "an array of objects", |_| {
-            ImportLines::lines_from_json(self.raw_data.as_ref()?.get())
+            ImportLines::lines_from_json(self.written("lines")?.get())
         })
     }
 
@@ -429,18 +435,12 @@ fn truncate_for_error(text: &str) -> String {
     }
 }
 
-#[derive(Deserialize)]
-struct RawData {
-    data: Box<RawValue>,
-}
-
-#[derive(Deserialize)]
-struct RawLines {
-    lines: Box<RawValue>,
-}
-
 /// The keys and values of a JSON object. Repeated keys are kept, so that they can be reported as an error.
-struct Pairs(Vec<(String, Value)>);
+#[derive(Default)]
+struct Pairs {
+    values: Vec<(String, Value)>,
+    written: Vec<(String, RawJson)>,
+}
 
 impl<'de> Deserialize<'de> for Pairs {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -454,11 +454,23 @@ impl<'de> Deserialize<'de> for Pairs {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Pairs, A::Error> {
-                let mut pairs = Vec::new();
-                while let Some(pair) = map.next_entry()? {
-                    pairs.push(pair);
+                let mut pairs = Pairs::default();
+                while let Some(name) = map.next_key::<String>()? {
+                    let value = if OPAQUE_KEYS.contains(&name.as_str()) {
+                        let raw: RawJson = map.next_value()?;
+                        // The parsed value serves the routes in which this key is a text, and their errors.
+                        let parsed = match raw.get().parse() {
+                            Err(error) if raw.get().starts_with('"') => return Err(A::Error::custom(error)),
+                            parsed => parsed.unwrap_or_else(|_| Value::Array(Vec::new())),
+                        };
+                        pairs.written.push((name.clone(), raw));
+                        parsed
+                    } else {
+                        map.next_value()?
+                    };
+                    pairs.values.push((name, value));
                 }
-                Ok(Pairs(pairs))
+                Ok(pairs)
             }
         }
 

@@ -165,7 +165,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
             kept.sizes.push_back((key, bytes, now));
             kept.bytes += bytes;
         }
-        while (kept.bytes > MAX_BYTES
+        while (kept.bytes > crate::platform::memory::cache_bytes(MAX_BYTES)
             || kept
                 .sizes
                 .front()

@@ -102,7 +102,7 @@ impl Broker {
             configured: self.configured.clone(),
             without: self.form_without.clone(),
             join_only: self.join_only,
-            expected: self.expected_cluster,
+            expected: self.expected_cluster.clone(),
             identity: self.local.identity.clone(),
             links: self.links.clone(),
             names: self.names.clone(),

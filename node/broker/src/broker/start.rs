@@ -14,7 +14,6 @@ use wiber_folder::{
 };
 use wiber_protocol::{
     config::{ClusterConfig, FileSummary},
-    ids::ClusterId,
     membership::Member,
     rpc::MaxFormat,
     status::Formation,
@@ -29,6 +28,7 @@ use crate::{
     clock::{ClusterClock, Lamport},
     cluster::{
         membership::{
+            discovery::ExpectedCluster,
             joining::{CurrentJoin, JoinHandler},
             operator::{CurrentRequest, Operator},
         },
@@ -56,8 +56,8 @@ pub struct Start {
     pub config: ClusterConfig,
     /// A summary of this node's `cluster.yaml`, including the retention and the limits.
     pub file: FileSummary,
-    /// The value of `cluster_id` in `cluster.yaml`.
-    pub expected_cluster: Option<ClusterId>,
+    /// If set, a node without data forms no new cluster.
+    pub expected_cluster: Option<ExpectedCluster>,
     /// The initial log format of a new cluster.
     pub first_log_format: u32,
     /// If set, the cluster must not switch to a log format newer than this.
@@ -158,6 +158,7 @@ impl Broker {
             routes: Arc::default(),
             pull_turns: Turns::new(MAX_WATCHING_PULLS),
             reaction_turns: Turns::new(1),
+            search_turns: Turns::new(1),
             configured,
             form_without: start.form_without,
             join_only: start.join_only,

@@ -55,6 +55,11 @@ pub enum FaultError {
 }
 
 impl ClusterClock {
+    /// Returns how many nodes of the cluster run on this machine.
+    pub fn nodes_on_own_machine(&self) -> usize {
+        self.clock_sync.lock().nodes_on_own_machine()
+    }
+
     /// Creates the clock of a node that has not measured any other clock yet.
     pub fn new(clock: Arc<dyn Clock>, own: ClockIdentity) -> Self {
         Self {

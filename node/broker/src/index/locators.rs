@@ -17,6 +17,7 @@ mod merge;
 mod row;
 mod set;
 mod sorted;
+mod withdrawn;
 
 use std::{
     cmp::Reverse,

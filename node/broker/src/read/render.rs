@@ -153,7 +153,7 @@ impl Renderer {
             kept.subtract_from_totals(&replaced);
         }
         while (kept.count > MAX_CACHED
-            || kept.bytes > MAX_CACHED_BYTES
+            || kept.bytes > crate::platform::memory::cache_bytes(MAX_CACHED_BYTES)
             || kept
                 .lines
                 .keys()

@@ -142,7 +142,7 @@ impl Replica {
         // during those waits.
         let known = next_index();
         let Some(old) = self.subscription_read_index().await else {
-            own.await_messages(self, |topic| pattern.matches(topic)).await;
+            own.await_messages(self, |topic| pattern.includes(topic)).await;
             return self.place_before(next_index()).await;
         };
         // Refuse if this node is behind, because the records that it still lacks would be delivered as new.

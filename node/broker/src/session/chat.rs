@@ -30,7 +30,7 @@ mod walk;
 use std::{sync::Arc, time::Duration};
 
 use tokio::{
-    sync::{Semaphore, SemaphorePermit},
+    sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit},
     time::timeout,
 };
 use wiber_protocol::{
@@ -103,6 +103,9 @@ impl Calls {
             Request::Row { person, channel } => {
                 Reply::List(Box::pin(self.row(&person, &channel, cost)).await?).into()
             }
+            Request::Add { room, person, change } => {
+                Reply::Joined(Box::pin(self.join(&room, &person, change)).await?).into()
+            }
             Request::Report(report) => Response::Reported(Box::pin(self.report(&report, cost)).await?),
             Request::Recognise(request) => Response::Stored(Box::pin(self.recognise(*request, cost)).await?),
             Request::AnnounceEvents { queue, limit } => {
@@ -164,7 +167,7 @@ impl Calls {
                     .into());
             }
             Call::Join { room, person, grant } => {
-                Reply::Joined(Box::pin(self.join(&room, &person, grant)).await?)
+                Reply::Joined(Box::pin(self.join(&room, &person, grant.into())).await?)
             }
             Call::Leave { room, person, is_own } => {
                 Reply::Changed(Box::pin(self.leave(&room, &person, is_own)).await?)
@@ -255,6 +258,18 @@ impl Calls {
 
     fn replica(&self) -> Result<Arc<Replica>, AccessError> {
         Ok(self.session.broker.serving_replica()?)
+    }
+
+    /// Waits for a turn to search the log. A person has one at a time, so that nobody takes all of them.
+    async fn turn_to_search(
+        &self,
+        person: &str,
+    ) -> Result<(OwnedSemaphorePermit, SemaphorePermit<'_>, PageReservation), Declined> {
+        let turns = self.session.broker.search_turns.of(&person.to_owned());
+        let own = timeout(MAX_WAIT_FOR_TURN, turns.acquire_owned()).await;
+        let own = own.ok().and_then(Result::ok).ok_or(Declined::Overloaded)?;
+        let (turn, page) = self.turn_to_read(&self.search_turns).await?;
+        Ok((own, turn, page))
     }
 
     async fn turn_to_read<'a>(

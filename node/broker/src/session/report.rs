@@ -97,6 +97,12 @@ impl Report {
         ]
     }
 
+    /// Returns whether `topic` is a room, or has been one.
+    pub fn is_room(&self, topic: &str) -> bool {
+        let replica = self.0.broker.replica.get();
+        replica.is_some_and(|replica| replica.state.read().rooms.is_room(topic))
+    }
+
     /// Returns how many conversations and rooms have messages that wait for their jobs.
     pub fn unannounced_count(&self) -> u64 {
         self.count(|state| state.app_queues.waiting_count())

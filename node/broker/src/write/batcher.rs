@@ -20,6 +20,7 @@ use crate::{
     write::{
         advances::AdvanceRequests,
         disk_space::{DiskSpace, RECORD_OVERHEAD_BYTES},
+        joins::{self, PendingChanges},
         log_format::{LogFormat, NewTopics},
         marker_waits::MarkerWaits,
         memory::Memory,
@@ -131,6 +132,7 @@ impl Batcher {
         };
         let slots = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT));
         let (mut new_topics, mut results) = (NewTopics::default(), LargeResultTimers::default());
+        let mut pending_changes = PendingChanges::default();
         let mut term_with_lease: Option<u64> = None;
         // A submission that was left out of the last batch, because its term was different. It begins the next batch.
         let mut held_back: Option<Submission> = None;
@@ -179,12 +181,10 @@ impl Batcher {
                 self.await_lease(term, &batch).await;
                 term_with_lease = Some(term);
             }
-            let Some(batch) = self.fit_memory(term, batch).await else {
+            let Some(mut batch) = self.fit(term, batch, &mut new_topics, &mut pending_changes).await else {
                 continue;
             };
-            let Some(mut batch) = self.fit_format(term, batch, &mut new_topics).await else {
-                continue;
-            };
+            let changes = pending_changes.add(&batch.records);
             if is_disk_full {
                 self.disk_space.spend(batch.log_bytes());
             } else {
@@ -211,7 +211,9 @@ impl Batcher {
                 }
             };
             crate::platform::runtime::spawn(async move {
-                match proposed.decision().await {
+                let decision = proposed.decision().await;
+                drop(changes);
+                match decision {
                     ProposalOutcome::Applied(outcomes) => {
                         counters.commit_times.record(proposed_at.elapsed());
                         batch.finish_each(outcomes, PublishResult::Committed);
@@ -226,6 +228,42 @@ impl Batcher {
         }
     }
 
+    /// Does what depends on the leader's state. If no record is left, answers the submitters and returns `None`.
+    async fn fit(
+        &self,
+        term: u64,
+        batch: PendingBatch,
+        new_topics: &mut NewTopics,
+        pending: &mut PendingChanges,
+    ) -> Option<PendingBatch> {
+        let batch = self.fit_memory(term, batch).await?;
+        let batch = self.fit_format(term, batch, new_topics).await?;
+        self.fill_joins(term, batch, pending).await
+    }
+
+    /// Fills in the options that records of `batch` keep. If no record is left, answers the submitters and returns `None`.
+    async fn fill_joins(
+        &self,
+        term: u64,
+        mut batch: PendingBatch,
+        pending: &mut PendingChanges,
+    ) -> Option<PendingBatch> {
+        if batch
+            .records
+            .iter()
+            .all(|record| joins::keeping_person(record).is_none())
+        {
+            return Some(batch);
+        }
+        if !self.await_own_term(term, &batch).await {
+            batch.finish(&PublishResult::NotLeader);
+            return None;
+        }
+        let pending = pending.current();
+        let refusals = joins::fill_all(&mut batch.records, &pending, &self.log_format.state.read());
+        batch.without_refused(refusals)
+    }
+
     fn add_advance_requests(&self, term: u64, batch: &mut PendingBatch) {
         if !self.advances.is_empty() {
             let requests = self
@@ -235,6 +273,18 @@ impl Batcher {
             let (submission, _result) = Submission::new(term, requests);
             batch.add(submission);
         }
+    }
+
+    /// Waits until this leader has applied the entries of all earlier terms. Returns false if `batch` can no longer be
+    /// proposed.
+    pub(super) async fn await_own_term(&self, term: u64, batch: &PendingBatch) -> bool {
+        while !self.log_format.has_applied_own_term(term) {
+            if !self.is_still_proposable(term, batch) {
+                return false;
+            }
+            tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
+        }
+        true
     }
 
     /// Waits while more than [`UNFLUSHED_BYTES`] of this node's log are not flushed to disk yet.

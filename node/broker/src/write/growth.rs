@@ -18,10 +18,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Command, State};
 
-use super::{
-    PendingBatch, PublishResult,
-    batcher::{Batcher, LEASE_CHECK_INTERVAL},
-};
+use super::{PendingBatch, PublishResult, batcher::Batcher};
 use crate::observe::counters::increment_by;
 
 /// Returns whether `record` would add a topic or a row. `first` is the first record of its atomic batch.
@@ -83,30 +80,17 @@ fn refusals(state: &State, records: &[Record]) -> Vec<Option<PublishOutcome>> {
 impl Batcher {
     /// While a member is short of memory, refuses and removes the records that would add topics or rows. If no record is
     /// left, answers the submitters and returns `None`.
-    pub(super) async fn fit_memory(&self, term: u64, mut batch: PendingBatch) -> Option<PendingBatch> {
+    pub(super) async fn fit_memory(&self, term: u64, batch: PendingBatch) -> Option<PendingBatch> {
         if self.memory.short_members(&self.raft).is_empty() {
             return Some(batch);
         }
         // A new leader must first apply the existing log. Otherwise it would take an existing topic for a new one.
-        while !self.log_format.has_applied_own_term(term) {
-            if !self.is_still_proposable(term, &batch) {
-                batch.finish(&PublishResult::NotLeader);
-                return None;
-            }
-            tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
+        if !self.await_own_term(term, &batch).await {
+            batch.finish(&PublishResult::NotLeader);
+            return None;
         }
         let refusals = refusals(&self.log_format.state.read(), &batch.records);
         increment_by(&self.counters.memory_refusals, refusals.iter().flatten().count());
-        for (record, refusal) in std::mem::take(&mut batch.records).into_iter().zip(refusals) {
-            match refusal {
-                Some(outcome) => batch.refused.push((batch.records.len(), outcome)),
-                None => batch.records.push(record),
-            }
-        }
-        if batch.records.is_empty() {
-            batch.finish_each(Vec::new(), PublishResult::Committed);
-            return None;
-        }
-        Some(batch)
+        batch.without_refused(refusals)
     }
 }

@@ -226,6 +226,7 @@ fn exposing_room_faults(mutant: Mutant) -> Option<&'static [Fault]> {
         | Mutant::AnnouncedTwice
         | Mutant::ChatImportNotFenced
         | Mutant::SurveyMissesSenders
+        | Mutant::JoinIgnoresPendingChange
         | Mutant::EmptiedUntold
         | Mutant::ErasureUntold
         | Mutant::Breaks(Invariant::Rooms) => &[Fault::Reset],

@@ -1,6 +1,8 @@
 //! The calls that a backend can also make with a line: `SEND`, `ROOM`, `ROOMS`, `BLOCK`, `UNBLOCK`, `DELETE` and `ERASE`.
 //! `CALL` makes the later calls, with the name and the JSON that they have on the users' port.
 
+use std::collections::BTreeMap;
+
 use serde_json::json;
 
 use crate::{
@@ -9,7 +11,7 @@ use crate::{
         data::Data,
         people::push_json,
         requests::{Request, Response},
-        rooms::{DEFAULT_PAGE, Grant},
+        rooms::{DEFAULT_PAGE, GrantChange},
     },
     line::{
         LineError, push_fmt,
@@ -105,21 +107,17 @@ impl<'a> Words<'a> {
         })
     }
 
-    fn room_call(&mut self) -> Result<Call, LineError> {
+    fn room_call(&mut self) -> Result<Request, LineError> {
         let (action, room) = (self.word()?, self.word()?.to_owned());
-        Ok(match action {
+        Ok(Request::Call(match action {
             "ADD" => {
-                let (person, [allow, history]) = (self.person()?, self.options(["--allow", "--history"])?);
-                let usual = Grant::default();
-                let grant = Grant {
-                    allow: allow
-                        .map_or(Ok(usual.allow), str::parse)
-                        .map_err(LineError::Usage)?,
-                    history: history
-                        .map_or(Ok(usual.history), str::parse)
-                        .map_err(LineError::Usage)?,
+                let person = self.person()?;
+                let [allow, history] = self.options(["--allow", "--history"])?;
+                let change = GrantChange {
+                    allow: allow.map(str::parse).transpose().map_err(LineError::Usage)?,
+                    history: history.map(str::parse).transpose().map_err(LineError::Usage)?,
                 };
-                Call::Join { room, person, grant }
+                return Ok(Request::add_participant(room, person, change));
             }
             "REMOVE" => Call::Leave {
                 room,
@@ -136,12 +134,12 @@ impl<'a> Words<'a> {
                 }
             }
             _ => return Err(self.usage),
-        })
+        }))
     }
 }
 
 /// Parses a line without its end.
-pub fn parse(line: &[u8]) -> Result<Call, LineError> {
+fn parse(line: &[u8]) -> Result<Request, LineError> {
     let (verb, rest) = next_word(str::from_utf8(line).map_err(|_| LineError::NOT_UTF8)?);
     let usage = match verb {
         "SEND" => USAGE_SEND,
@@ -153,40 +151,40 @@ pub fn parse(line: &[u8]) -> Result<Call, LineError> {
         _ => return Err(LineError::Unknown),
     };
     let mut words = Words { rest, usage };
-    let call = match verb {
-        "SEND" => Call::Send(words.message()?),
+    let request = match verb {
+        "SEND" => Call::Send(words.message()?).into(),
         "ROOM" => words.room_call()?,
         "ROOMS" => {
             let (after, limit) = words.page()?;
-            Call::Rooms {
+            Request::Call(Call::Rooms {
                 after: after.map(str::to_owned),
                 limit,
-            }
+            })
         }
-        "DELETE" => Call::Delete {
+        "DELETE" => Request::Call(Call::Delete {
             topic: words.word()?.to_owned(),
             offset: parse_number(words.word()?)?,
             caller: None,
-        },
-        "ERASE" => Call::Erase {
+        }),
+        "ERASE" => Request::Call(Call::Erase {
             person: words.person()?,
             messages: words.flag("--messages"),
-        },
-        _ => Call::Block {
+        }),
+        _ => Request::Call(Call::Block {
             blocker: words.person()?,
             blocked: words.person()?,
             holds: verb == "BLOCK",
             is_own: false,
-        },
+        }),
     };
     expect_no_more_words(words.rest, usage)?;
-    call.check().map(|()| call)
+    request.check().map(|()| request)
 }
 
 /// Parses a line with any of the verbs, including `CALL`. An error is the line with which to answer.
 pub fn parse_request(line: &[u8]) -> Result<Request, String> {
     let Some(("CALL", rest)) = str::from_utf8(line).ok().map(next_word) else {
-        return parse(line).map(Request::Call).map_err(|error| error.to_string());
+        return parse(line).map_err(|error| error.to_string());
     };
     let (name, arguments) = next_word(rest);
     let request = Request::from_json(name, arguments.as_bytes()).ok_or_else(|| USAGE_CALL.to_string())?;
@@ -200,7 +198,7 @@ pub fn write_response(response: &Response, out: &mut Vec<u8>) {
         Response::Failed(failure) => push_fmt(out, format_args!("{failure}\n")),
         Response::Stored(stored) => push_json(out, "OK result", stored),
         Response::Messages(page) => push_json(out, "OK result", page),
-        Response::RoomData(data) => push_json(out, "OK result", &json!({"data": data})),
+        Response::RoomData(data) => push_json(out, "OK result", &BTreeMap::from([("data", data)])),
         Response::Blocks(page) => push_json(out, "OK result", page),
         Response::UnreadTotal(total) => push_json(out, "OK result", &json!({"unread_total": total})),
         Response::Reported(reported) => push_json(out, "OK result", reported),
@@ -233,7 +231,7 @@ mod tests {
     #[test]
     fn a_text_gets_its_sender_and_other_json_stays_as_it_is() {
         let body = |line: &str| match parse(line.as_bytes())? {
-            Call::Send(message) => Ok((
+            Request::Call(Call::Send(message)) => Ok((
                 message.body,
                 message.is_quiet,
                 message.seen.map(|seen| seen.offset),

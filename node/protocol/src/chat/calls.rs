@@ -342,7 +342,8 @@ impl Call {
         match self {
             Self::Send(message) => check_topic(&message.topic)
                 .and(check_person(&message.person))
-                .and(check_id(&message.id)),
+                .and(check_id(&message.id))
+                .and_then(|()| super::portable::check_keys(&message.body)),
             Self::Read { topic, person, .. } => check_participant(topic, person),
             Self::Open { topic, .. } | Self::History { topic, .. } | Self::Delete { topic, .. } => {
                 check_topic(topic)

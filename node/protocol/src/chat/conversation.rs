@@ -4,10 +4,9 @@
 use std::{borrow::Cow, fmt::Write as _};
 
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::value::RawValue;
 
 use crate::{
-    chat::{data::Data, grant::RightSet, json::Json},
+    chat::{data::Data, grant::RightSet, json::Json, raw::RawJson},
     line::{Consistency, LineError, decode_header},
     record::MAX_TOPIC_BYTES,
     topic_op::CONVERSATION_PREFIX,
@@ -222,14 +221,14 @@ struct LastMessageJson {
     at_ms: i64,
     logical_time: u64,
     #[serde(default, deserialize_with = "given")]
-    data: Option<Box<RawValue>>,
+    data: Option<RawJson>,
     encoding: Option<String>,
     edited: Option<i64>,
 }
 
 /// Deserialises an optional key, so that `null` is a value.
-fn given<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
-    Box::deserialize(from).map(Some)
+fn given<'de, D: Deserializer<'de>>(from: D) -> Result<Option<RawJson>, D::Error> {
+    RawJson::deserialize(from).map(Some)
 }
 
 impl From<LastMessageJson> for LastMessage {
@@ -245,7 +244,7 @@ impl From<LastMessageJson> for LastMessage {
         };
         last.set_data(
             json.data
-                .and_then(|data| Data::from_json(data.get(), json.encoding.as_deref()).ok()),
+                .and_then(|data| Data::from_stored_json(data.get(), json.encoding.as_deref()).ok()),
         );
         last
     }

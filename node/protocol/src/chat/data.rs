@@ -8,18 +8,20 @@ use std::borrow::Cow;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bytes::Bytes;
-use serde::{Serialize, Serializer, ser::Error as _};
-use serde_json::{Value, value::RawValue};
+use serde::{Serialize, Serializer};
+use serde_json::Value;
 
 use crate::{
+    chat::{
+        portable::{NotPortable, check_portable},
+        raw::embed,
+    },
     codec::{Compact, Fixed},
     line::decode_header,
     topic_op::CONVERSATION_PREFIX,
     wire,
 };
 
-/// Deeper JSON counts as text. It could overflow a client's parser, each time that the client recovers the record.
-const MAX_DEPTH: usize = 64;
 /// The `encoding` of bytes in JSON.
 pub const BASE64_ENCODING: &str = "base64";
 
@@ -43,23 +45,10 @@ pub enum InvalidData {
     Missing,
     #[error("`data` has over 64 levels, a huge number or broken Unicode")]
     NotPortable,
+    #[error("an object in `data` has a key twice")]
+    KeyTwice,
     #[error("`encoding` can only be `base64`, and `data` must then be a string of valid base64")]
     Encoding,
-}
-
-/// Parses JSON that every SDK can read. Returns `None` for invalid JSON, too deep nesting, huge numbers and unpaired
-/// surrogates.
-pub fn parse_portable_json(text: &[u8]) -> Option<Value> {
-    fn depth(value: &Value) -> usize {
-        match value {
-            Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
-            Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
-            _ => 0,
-        }
-    }
-    serde_json::from_slice(text)
-        .ok()
-        .filter(|value| depth(value) <= MAX_DEPTH)
 }
 
 /// Puts the sender in front of a text, so that even a reader without headers sees it.
@@ -92,26 +81,40 @@ impl Data {
         if json.is_empty() {
             return Err(InvalidData::Missing);
         }
-        match (
-            parse_portable_json(json.as_bytes()).ok_or(InvalidData::NotPortable)?,
-            encoding,
-        ) {
-            (Value::String(text), None) => Ok(Self::Text(text)),
-            (_, None) => Ok(Self::Json(json.to_owned())),
-            (Value::String(text), Some(BASE64_ENCODING)) => {
+        let text = check_portable(json.as_bytes())
+            .map(|()| serde_json::from_str::<String>(json).ok())
+            .map_err(|fault| match fault {
+                NotPortable::Unreadable => InvalidData::NotPortable,
+                NotPortable::KeyTwice => InvalidData::KeyTwice,
+            })?;
+        match (text, encoding) {
+            (Some(text), None) => Ok(Self::Text(text)),
+            (None, None) => Ok(Self::Json(json.to_owned())),
+            (Some(text), Some(BASE64_ENCODING)) => {
                 Self::from_bytes(&BASE64.decode(text).map_err(|_| InvalidData::Encoding)?)
             }
             (_, Some(_)) => Err(InvalidData::Encoding),
         }
     }
 
+    /// Like [`Self::from_json`], for a message that has been stored before. JSON with a key twice becomes a text.
+    pub fn from_stored_json(json: &str, encoding: Option<&str>) -> Result<Self, InvalidData> {
+        match Self::from_json(json, encoding) {
+            Err(InvalidData::KeyTwice) if encoding.is_none() => Ok(Self::Text(json.to_owned())),
+            other => other,
+        }
+    }
+
     /// Takes bytes as JSON if they are JSON, and otherwise as text if they are UTF-8.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, InvalidData> {
-        match str::from_utf8(bytes) {
-            Ok("") => Err(InvalidData::Missing),
-            Ok(json) if parse_portable_json(bytes).is_some() => Ok(Self::Json(json.to_owned())),
-            Ok(text) => Ok(Self::Text(text.to_owned())),
-            Err(_) => Ok(Self::Bytes(Bytes::copy_from_slice(bytes))),
+        let Ok(text) = str::from_utf8(bytes) else {
+            return Ok(Self::Bytes(Bytes::copy_from_slice(bytes)));
+        };
+        match check_portable(bytes) {
+            _ if text.is_empty() => Err(InvalidData::Missing),
+            Ok(()) => Ok(Self::Json(text.to_owned())),
+            Err(NotPortable::KeyTwice) => Err(InvalidData::KeyTwice),
+            Err(NotPortable::Unreadable) => Ok(Self::Text(text.to_owned())),
         }
     }
 
@@ -124,7 +127,7 @@ impl Data {
         // Objects and arrays stay JSON, because backends send serialised JSON as a string, which a library marks as text.
         let is_marked_as_text = media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("text/plain"))
             && !text.trim_start().starts_with(['{', '[']);
-        if !is_marked_as_text && parse_portable_json(body).is_some() {
+        if !is_marked_as_text && check_portable(body).is_ok() {
             Self::Json(text.to_owned())
         } else {
             Self::Text(split_sender(text, topic, sender).1.to_owned())
@@ -142,7 +145,11 @@ impl Data {
     /// Returns the body for a user's message. Outside a conversation, a text gets the prefix only if it would be misread
     /// without it, as `42` would.
     pub fn body_from_user(&self, sender: &str, topic: &str) -> Bytes {
-        let is_read_rightly = || Self::from_body(self.as_bytes(), topic, Some(sender), None) == *self;
+        // With a key twice, the text would be JSON to any other reader.
+        let is_read_rightly = || {
+            Self::from_body(self.as_bytes(), topic, Some(sender), None) == *self
+                && check_portable(self.as_bytes()) != Err(NotPortable::KeyTwice)
+        };
         if matches!(self, Self::Text(_)) && !topic.starts_with(CONVERSATION_PREFIX) && is_read_rightly() {
             Bytes::copy_from_slice(self.as_bytes())
         } else {
@@ -216,9 +223,7 @@ impl Serialize for Data {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Text(text) => to.serialize_str(text),
-            _ => serde_json::from_str::<&RawValue>(&self.to_json())
-                .map_err(S::Error::custom)?
-                .serialize(to),
+            _ => embed(&self.to_json(), to),
         }
     }
 }
@@ -274,7 +279,7 @@ mod tests {
                 example["sender"].as_str(),
                 example["type"].as_str(),
             );
-            assert_eq!(serde_json::json!(data), example["data"]);
+            assert_eq!(data.to_json().parse::<Value>().unwrap(), example["data"]);
             assert_eq!(data.encoding(), encoding);
         }
     }

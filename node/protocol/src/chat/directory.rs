@@ -1,9 +1,10 @@
 //! People and rooms by name, as `GET /people` and `GET /person` of the admin port describe them. No message is in them.
 
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use std::collections::BTreeMap;
 
-use super::json::Json;
+use serde::{Deserialize, Serialize};
+
+use super::{json::Json, raw::RawJson};
 
 /// A list of people or rooms has at most this many names.
 pub const LISTED_NAMES: usize = 50;
@@ -62,9 +63,12 @@ impl SomeNames {
 
 /// Returns a room's data if that is a text, or else the text in its key `title` or `name`.
 pub fn title_in(data: &Json) -> Option<String> {
-    let data: Value = serde_json::from_str(data.as_str()).ok()?;
-    let places = [&data, &data["title"], &data["name"]];
-    places.into_iter().find_map(Value::as_str).map(str::to_owned)
+    let Ok(fields) = serde_json::from_str::<BTreeMap<String, RawJson>>(data.as_str()) else {
+        return serde_json::from_str(data.as_str()).ok();
+    };
+    ["title", "name"]
+        .into_iter()
+        .find_map(|key| fields.get(key)?.string())
 }
 
 /// How well a name fits a search. The best fit sorts first.

@@ -3,12 +3,12 @@
 use std::ops::Not;
 
 use serde::{Serialize, Serializer, ser::Error as _};
-use serde_json::value::RawValue;
 
 use crate::{
     chat::{
         data::Data,
         labels::Json,
+        raw::RawJson,
         rooms::{History, RightSet},
     },
     codec::Compact,
@@ -102,7 +102,7 @@ pub struct ExportPage {
 }
 
 fn as_objects<S: Serializer>(lines: &[String], to: S) -> Result<S::Ok, S::Error> {
-    let objects: Result<Vec<&RawValue>, _> = lines.iter().map(|line| serde_json::from_str(line)).collect();
+    let objects: Result<Vec<RawJson>, _> = lines.iter().map(|line| serde_json::from_str(line)).collect();
     objects.map_err(S::Error::custom)?.serialize(to)
 }
 

@@ -138,6 +138,41 @@ impl Default for Grant {
     }
 }
 
+/// The options of adding a participant. One that is `None` stays as it is, and has its default for a newcomer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GrantChange {
+    pub allow: Option<RightSet>,
+    pub history: Option<History>,
+}
+
+impl GrantChange {
+    /// Returns the grant after this change, for a person who has `earlier` or is new.
+    pub fn applied_to(self, earlier: Option<Grant>) -> Grant {
+        let earlier = earlier.unwrap_or_default();
+        Grant {
+            allow: self.allow.unwrap_or(earlier.allow),
+            history: self.history.unwrap_or(earlier.history),
+        }
+    }
+
+    /// Returns the grant, if no option is left out.
+    pub fn whole(self) -> Option<Grant> {
+        Some(Grant {
+            allow: self.allow?,
+            history: self.history?,
+        })
+    }
+}
+
+impl From<Grant> for GrantChange {
+    fn from(grant: Grant) -> Self {
+        Self {
+            allow: Some(grant.allow),
+            history: Some(grant.history),
+        }
+    }
+}
+
 /// What the cluster knows of a person's access to a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
@@ -181,5 +216,6 @@ wire! { Compact:
     struct RightSet { bits }
     enum History [SinceJoining, All]
     struct Grant { allow, history }
+    struct GrantChange { allow, history }
     enum Access { 0 => ByToken { is_blocked, is_blocking }, 1 => Participant { allow, floor }, 2 => Outsider }
 }

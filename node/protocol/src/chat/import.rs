@@ -8,7 +8,6 @@
 use std::sync::Arc;
 
 use serde::Serialize;
-use serde_json::value::RawValue;
 
 pub use crate::chat::update::{ImportedParticipant, Place};
 use crate::{
@@ -17,6 +16,7 @@ use crate::{
         data::Data,
         labels::Json,
         message::{Action, MAX_KEY_BYTES, Reacted},
+        raw::RawJson,
         rooms::{EXACT_UNREAD, check_room},
     },
     codec::Compact,
@@ -137,9 +137,8 @@ pub struct ImportMistake {
 impl ImportLines {
     /// Reads an array, whose items are objects or their texts. Each keeps its spelling.
     pub fn lines_from_json(array: &str) -> Option<Vec<String>> {
-        let items: Vec<&RawValue> = serde_json::from_str(array).ok()?;
-        let text =
-            |item: &RawValue| serde_json::from_str(item.get()).unwrap_or_else(|_| item.get().to_owned());
+        let items: Vec<RawJson> = serde_json::from_str(array).ok()?;
+        let text = |item: RawJson| item.string().unwrap_or_else(|| item.into_text());
         Some(items.into_iter().map(text).collect())
     }
 

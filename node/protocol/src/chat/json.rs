@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, ser::Error as _};
-use serde_json::{Value, value::RawValue};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
 
-use crate::{codec::Compact, put, wire_with};
+use crate::{
+    chat::raw::{RawJson, embed},
+    codec::Compact,
+    put, wire_with,
+};
 
-/// A small JSON value, written without spaces.
+/// A small JSON value, as it was written but without the white space between its tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Json(Arc<str>);
 
@@ -23,16 +27,29 @@ impl From<&Value> for Json {
     }
 }
 
+impl From<&RawJson> for Json {
+    fn from(raw: &RawJson) -> Self {
+        let mut is_in_string = false;
+        let mut is_escaped = false;
+        let mut text = raw.get().to_owned();
+        text.retain(|sign| {
+            is_in_string ^= sign == '"' && !is_escaped;
+            is_escaped = sign == '\\' && !is_escaped;
+            is_in_string || !sign.is_ascii_whitespace()
+        });
+        Self(text.into())
+    }
+}
+
 impl Serialize for Json {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let raw: &RawValue = serde_json::from_str(&self.0).map_err(S::Error::custom)?;
-        raw.serialize(to)
+        embed(&self.0, to)
     }
 }
 
 impl<'de> Deserialize<'de> for Json {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Value::deserialize(from).map(|value| Self::from(&value))
+        RawJson::deserialize(from).map(|raw| Self::from(&raw))
     }
 }
 

@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 pub use crate::chat::{json::Json, update::SettingsChange};
 use crate::{
-    chat::{conversation::Conversation, data::parse_portable_json, rooms::Participation},
+    chat::{
+        conversation::Conversation,
+        portable::{check_keys, check_portable},
+        rooms::Participation,
+    },
     codec::Compact,
     line::{LineError, words::ensure},
     wire,
@@ -17,18 +21,20 @@ impl Json {
     /// Checks the `data` of a room.
     pub fn check_as_room_data(&self) -> Result<(), LineError> {
         let rule = "a room's `data` has at most 1024 bytes and 64 levels";
+        check_keys(self.as_str().as_bytes())?;
         ensure(self.fits(MAX_ROOM_DATA_BYTES), LineError::Usage(rule))
     }
 
     /// Checks the `own` of a person's settings.
     pub fn check_as_own(&self) -> Result<(), LineError> {
         let rule = "`own` has at most 256 bytes and 64 levels";
+        check_keys(self.as_str().as_bytes())?;
         ensure(self.fits(MAX_OWN_BYTES), LineError::Usage(rule))
     }
 
     fn fits(&self, max_bytes: usize) -> bool {
         self.as_str().len() <= max_bytes
-            && parse_portable_json(self.as_str().as_bytes()).is_some()
+            && check_portable(self.as_str().as_bytes()).is_ok()
             && !self.as_str().contains('\n')
     }
 }

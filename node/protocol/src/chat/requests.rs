@@ -29,7 +29,7 @@ use crate::{
         import::{ImportLines, ImportSummary, Imported, MAX_STEPS, Step, check_chat},
         labels::{Json, Labels, PersonalRows, SettingsChange},
         message::MessagePage,
-        rooms::{BlockPage, check_room},
+        rooms::{BlockPage, GrantChange, check_room},
     },
     codec::Reader,
     line::{self, LineError, check_topic, words::ensure},
@@ -86,6 +86,12 @@ pub enum Request {
     Row {
         person: String,
         channel: String,
+    },
+    /// Like [`Call::Join`], but keeps the options that `change` leaves out.
+    Add {
+        room: String,
+        person: String,
+        change: GrantChange,
     },
 }
 
@@ -266,6 +272,14 @@ impl From<Call> for Request {
 }
 
 impl Request {
+    /// Returns the request that adds a participant, or changes the options that are given.
+    pub fn add_participant(room: String, person: String, change: GrantChange) -> Self {
+        match change.whole() {
+            Some(grant) => Call::Join { room, person, grant }.into(),
+            None => Self::Add { room, person, change },
+        }
+    }
+
     /// Checks the names in the request.
     pub fn check(&self) -> Result<(), LineError> {
         match self {
@@ -304,6 +318,7 @@ impl Request {
             }
             Self::ImportLines(import) => import.check(),
             Self::Row { person, channel } => check_person(person).and(check_topic(channel)),
+            Self::Add { room, person, .. } => check_room(room).and(check_person(person)),
             Self::Delete(deletion) => {
                 check_topic(&deletion.topic)?;
                 (deletion.caller.as_ref()).map_or(Ok(()), |caller| check_person(&caller.person))
@@ -316,6 +331,7 @@ impl Request {
         match self {
             Self::Call(call) => call.is_change() || self.stored_id().is_some(),
             Self::Amend(_)
+            | Self::Add { .. }
             | Self::Delete(_)
             | Self::Set(_)
             | Self::SetRoomData { .. }

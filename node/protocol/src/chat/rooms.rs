@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use self::counts::{EXACT_UNREAD, MAX_RUNS, Participation, RoomSummary, Tally};
-pub use crate::chat::grant::{Access, Grant, History, Right, RightSet};
+pub use crate::chat::grant::{Access, Grant, GrantChange, History, Right, RightSet};
 use crate::{
     codec::Compact,
     jobs::RESULTS_PREFIX,

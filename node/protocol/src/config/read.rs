@@ -140,6 +140,11 @@ fn check(text: &str, config: &ConfigFile) -> Result<(), LineFault> {
         return fault("nats.no_auth_user", &format!("`users` has no `{name}`"));
     }
     for (at, user) in users.iter().enumerate() {
+        if user.password_hash.is_empty() && !config.tls.as_ref().is_some_and(|tls| tls.automatic) {
+            let reason =
+                "needs `password_hash`, which `wiber certs --user NAME` prints, or `tls.automatic: true`";
+            return fault(&format!("users[{at}]"), reason);
+        }
         if users[..at].iter().any(|other| other.name == user.name) {
             return fault(
                 &format!("users[{at}].name"),

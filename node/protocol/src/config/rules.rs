@@ -12,7 +12,7 @@ const EXPECTED_PATTERNS: &str = r#"a list of topics or patterns in quotes, such 
 
 /// The accepted values of each key, for error messages. `[]` stands for any item of a list.
 #[rustfmt::skip]
-pub(super) const EXPECTED: [(&str, &str); 42] = [
+pub(super) const EXPECTED: [(&str, &str); 44] = [
     ("nodes", "a list of nodes, at least one, each `{ id, host, port }`"),
     ("nodes[]", "a node `{ id, host, port }`, if needed with `listen`, `advertise`, `nats`, `nats_monitor` and `nats_websocket`"),
     ("nodes[].id", "a string of 1 to 32 of the characters A-Z a-z 0-9 _ - (a number needs quotes)"),
@@ -38,7 +38,8 @@ pub(super) const EXPECTED: [(&str, &str); 42] = [
     ("limits.max_ended_jobs", EXPECTED_COUNT),
     ("limits.max_message", "a size of at most 8MiB with its unit, such as 64KiB (B, KB, MB, KiB, MiB)"),
     ("network", "`lan` or `wan`"),
-    ("tls", "a mapping `{ dir }`, if needed with `optional` and `trust_loopback`"),
+    ("tls", "a mapping `{ dir }`, if needed with `automatic`, `optional` and `trust_loopback`"),
+    ("tls.automatic", EXPECTED_BOOL),
     ("tls.dir", "the folder with the certificates"),
     ("tls.optional", EXPECTED_BOOL),
     ("tls.trust_loopback", EXPECTED_BOOL),
@@ -53,6 +54,7 @@ pub(super) const EXPECTED: [(&str, &str); 42] = [
     ("users[].monitor", EXPECTED_BOOL),
     ("users[].token", EXPECTED_BOOL),
     ("insecure", EXPECTED_BOOL),
+    ("trust_loopback", EXPECTED_BOOL),
     ("aliases", "a list of host names or addresses without a port"),
     ("cluster_id", "the 32 digits 0-9 a-f that `wiber status` prints, in quotes"),
 ];
@@ -84,7 +86,7 @@ pub(super) fn is_valid_value(place: &str, value: &Value) -> bool {
         "cluster_id" => text.parse::<ClusterId>().is_ok(),
         "tls.dir" => !text.is_empty(),
         "tls.optional" | "tls.trust_loopback" | "users[].monitor" | "users[].token" | "nats.optional"
-        | "insecure" => value.is_bool(),
+        | "insecure" | "trust_loopback" | "tls.automatic" => value.is_bool(),
         "users" => value.is_sequence(),
         "aliases" => value.as_sequence().is_some_and(|items| {
             items.iter().all(|item| {

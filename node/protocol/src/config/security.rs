@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
+use super::ConfigFile;
+
 /// The key `tls`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -14,13 +16,30 @@ pub struct TlsEntry {
     /// on in a running cluster.
     #[serde(default)]
     pub optional: bool,
-    /// If true, clients that connect from a loopback address can omit both TLS and the password.
-    #[serde(default = "yes")]
-    pub trust_loopback: bool,
+    /// See [`ConfigFile::trusts_loopback`].
+    pub trust_loopback: Option<bool>,
+    /// If true, each node signs its own certificate with `ca.key`, and renews it.
+    #[serde(default)]
+    pub automatic: bool,
 }
 
-fn yes() -> bool {
-    true
+impl ConfigFile {
+    /// Returns whether clients that connect from a loopback address can omit both TLS and the password. Unless the file
+    /// says so, they can only without logins, or if the process `is_insecure`.
+    pub fn trusts_loopback(&self, is_insecure: bool) -> bool {
+        let chosen = self.tls.as_ref().and_then(|tls| tls.trust_loopback);
+        chosen
+            .or(self.trust_loopback)
+            .unwrap_or(is_insecure || self.users.is_none())
+    }
+
+    /// Returns the logins without a `password_hash`, whose passwords the nodes read from `tls.dir`.
+    pub fn logins_with_files(&self) -> impl Iterator<Item = &str> {
+        let users = self.users.iter().flatten();
+        users
+            .filter(|user| user.password_hash.is_empty())
+            .map(|user| user.name.as_str())
+    }
 }
 
 /// An item of `users`. Each list contains topic patterns.
@@ -28,7 +47,9 @@ fn yes() -> bool {
 #[serde(deny_unknown_fields)]
 pub struct UserEntry {
     pub name: String,
-    /// `sha256:HASH` or `pbkdf2-sha256:ROUNDS:SALT:HASH`, with hexadecimal digits in lower case.
+    /// `sha256:HASH` or `pbkdf2-sha256:ROUNDS:SALT:HASH`, with hexadecimal digits in lower case. It is empty if the
+    /// password is in `tls.dir`.
+    #[serde(default)]
     pub password_hash: String,
     /// The hash of a second valid password, for use while programs switch to a new password.
     pub next_password_hash: Option<String>,
@@ -94,6 +115,7 @@ mod tests {
             ("tls:".to_owned(), "c:2: tls: invalid value"),
             ("users: []".to_owned(), "c:2: users: needs `tls:`"),
             ("tls: { dir: c }\nusers:".to_owned(), "c:3: users: invalid value"),
+            (users("name: bo"), "c:5: users[1]: needs `password_hash`"),
             (users(&ann), "c:5: users[1].name: duplicate name"),
             (users("name: bo, password: hunter2"), "c:5: users[1]: unknown key"),
             (

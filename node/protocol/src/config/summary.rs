@@ -148,7 +148,7 @@ impl ConfigFile {
         if let Some(tls) = &self.tls {
             summary.set("tls", Some("set"));
             summary.set("tls.optional", Some(tls.optional));
-            summary.set("tls.trust_loopback", Some(tls.trust_loopback));
+            summary.set("tls.trust_loopback", Some(self.trusts_loopback(false)));
         }
         summary.set("users", self.users.as_ref().map(|_| "set"));
         for user in self.users.iter().flatten() {

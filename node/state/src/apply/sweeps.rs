@@ -29,6 +29,11 @@ impl State {
             .filter(|_| log_index < self.next_index())
     }
 
+    /// Returns whether `topic` is being deleted in several steps.
+    pub fn is_deleting(&self, topic: &str) -> bool {
+        self.sweeps.is_deleting(topic)
+    }
+
     /// Returns whether `record` asks for a deletion that is too large for one entry.
     pub fn needs_sweep(&self, record: &Record) -> bool {
         let name = &*record.topic;

@@ -71,7 +71,7 @@ impl State {
         let (entries, next) = match growing.recent.rows_from(first) {
             _ if from >= end => (Vec::new(), None),
             Some(rows) => {
-                let rows = rows.filter(|row| pattern.matches(&row.topic) && !crate::is_hidden(&row.topic));
+                let rows = rows.filter(|row| pattern.includes(&row.topic) && !crate::is_hidden(&row.topic));
                 collect_entries(
                     rows.map(|row| (row.log_index, row.topic.clone(), row.base_offset)),
                     limit,
@@ -81,7 +81,7 @@ impl State {
             None => {
                 let topics = self.topics.candidates(pattern);
                 let written =
-                    topics.filter(|(name, topic)| topic.last_log_index >= first && pattern.matches(name));
+                    topics.filter(|(name, topic)| topic.last_log_index >= first && pattern.includes(name));
                 let runs = written.map(|(name, topic)| (name, topic.growing_runs(first)));
                 collect_entries(merge(runs.collect()), limit, note)
             }
@@ -105,7 +105,7 @@ impl SegmentContents {
         let tables = &self.tables;
         let runs = self
             .with_prefix(pattern.prefix())
-            .filter(|listed| pattern.matches(&listed.name) && !crate::is_hidden(&listed.name))
+            .filter(|listed| pattern.includes(&listed.name) && !crate::is_hidden(&listed.name))
             .map(|listed| (&listed.name, tables.runs_from(listed.range, from)));
         let (entries, next) = collect_entries(merge(runs.collect()), limit, |index| tables.entry_note(index));
         (entries, next.unwrap_or(tables.end_index()))
@@ -183,7 +183,7 @@ mod tests {
             let mut topics = Vec::new();
             for (topic, name) in TOPICS.iter().enumerate() {
                 let count = records.iter().filter(|of| **of == topic).count() as u64;
-                if count > 0 && pattern.matches(name) {
+                if count > 0 && pattern.includes(name) {
                     topics.push((Arc::from(*name), ends[topic] + 1));
                 }
                 ends[topic] += count;
@@ -255,7 +255,7 @@ mod tests {
                 matches_by_scan(&log, &pattern).into_iter().filter(|(index, _)| *index >= from).collect();
             prop_assert_eq!(&found, &expected);
             let records: u64 = log.iter().skip(usize::try_from(from).unwrap_or(0)).flatten()
-                .filter(|topic| pattern.matches(TOPICS[**topic])).count() as u64;
+                .filter(|topic| pattern.includes(TOPICS[**topic])).count() as u64;
             if state.index.segment_at(from).is_none() {
                 prop_assert_eq!(state.matching_records(&pattern, from), Some(records));
             }
@@ -265,6 +265,6 @@ mod tests {
 
     fn scanned_records(log: &[Vec<usize>], pattern: &Pattern) -> u64 {
         let all = log.iter().flatten();
-        all.filter(|topic| pattern.matches(TOPICS[**topic])).count() as u64
+        all.filter(|topic| pattern.includes(TOPICS[**topic])).count() as u64
     }
 }

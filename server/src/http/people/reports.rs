@@ -13,6 +13,7 @@ use wiber_api::{
     role::UserRole,
 };
 use wiber_client::{Client, Declined, JobFilter, JobRecord, JobStatus, MessagesQuery, RoomError, Window};
+use wiber_protocol::chat::raw::RawJson;
 use wiber_protocol::{
     chat::{
         conversation::{check_person, people_of},
@@ -75,7 +76,7 @@ struct Evidence {
 #[derive(Deserialize)]
 struct Version {
     time: i64,
-    data: Value,
+    data: RawJson,
     encoding: Option<String>,
 }
 
@@ -198,10 +199,10 @@ fn report_in(job: JobRecord) -> Option<OpenReport> {
         offset: evidence.offset,
         user: evidence.user.clone(),
         at_ms: version.time,
-        text: Some(match (&version.encoding, &version.data) {
+        text: Some(match (&version.encoding, version.data.string()) {
             (Some(_), _) => excerpt(None),
-            (None, Value::String(text)) => excerpt(Some(text)),
-            (None, other) => excerpt(Some(&other.to_string())),
+            (None, Some(text)) => excerpt(Some(&text)),
+            (None, None) => excerpt(Some(version.data.get())),
         }),
     };
     Some(OpenReport {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::value::RawValue;
 use wiber_api::preview::{Needle, Preview, excerpt};
 use wiber_client::RecordDetails;
 use wiber_protocol::chat::conversation::{HEADER_SENDER, split_sender};
+use wiber_protocol::chat::raw::RawJson;
 
 use crate::request::ApiError;
 
@@ -24,19 +24,18 @@ pub(super) struct Fields {
 
 /// Returns the field at a path such as `items.0.name`. A string comes without its quotes.
 fn field(json: &str, path: &str) -> Option<String> {
-    let raw = path.split('.').try_fold(json, |json, name| {
+    let raw = path.split('.').try_fold(json.to_owned(), |json, name| {
         let value = if json.trim_start().starts_with('[') {
-            *serde_json::from_str::<Vec<&RawValue>>(json)
-                .ok()?
-                .get(name.parse::<usize>().ok()?)?
+            let items: Vec<RawJson> = serde_json::from_str(&json).ok()?;
+            items.into_iter().nth(name.parse().ok()?)
         } else {
-            *serde_json::from_str::<BTreeMap<String, &RawValue>>(json)
+            serde_json::from_str::<BTreeMap<String, RawJson>>(&json)
                 .ok()?
-                .get(name)?
+                .remove(name)
         };
-        Some(value.get())
+        value.map(RawJson::into_text)
     })?;
-    Some(serde_json::from_str(raw).unwrap_or_else(|_| raw.to_owned()))
+    Some(serde_json::from_str(&raw).unwrap_or(raw))
 }
 
 impl Fields {

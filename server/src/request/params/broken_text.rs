@@ -4,18 +4,19 @@
 //! This happens when workers truncate their error texts. Refusing such a nack would lose its delay, so a broken `error`
 //! value is repaired. Any other broken value is refused, because a message must be stored exactly as it was sent.
 
-use serde_json::Value;
-
 use super::{ApiError, Pairs, truncate_for_error};
 
 /// Parses a JSON object that contains broken characters. Returns `None` if the JSON is invalid for another reason.
-pub(super) fn read(json: &[u8]) -> Option<Result<Vec<(String, Value)>, ApiError>> {
+pub(super) fn read(json: &[u8]) -> Option<Result<Pairs, ApiError>> {
     let read = |mark| serde_json::from_str::<Pairs>(&replace_broken_characters(json, mark)).ok();
     // Parse twice, with different replacement characters. A value is broken if the two results differ.
-    let (Pairs(values), Pairs(others)) = (read(char::REPLACEMENT_CHARACTER)?, read('?')?);
-    let broken = (values.iter().zip(&others)).find(|(pair, other)| pair != other && pair.0 != "error");
+    let pairs = read(char::REPLACEMENT_CHARACTER)?;
+    let others = read('?')?;
+    let mut values = pairs.values.iter().zip(&others.values);
+    let broken = values.find(|(pair, other)| pair != other && pair.0 != "error");
     Some(match broken {
-        None => Ok(values),
+        None if pairs.written == others.written => Ok(pairs),
+        None => return None,
         Some(((name, _), _)) => Err(ApiError::invalid(format!(
             "`{}` has invalid UTF-8 or half a surrogate pair: cut texts between characters, and send bytes as base64.",
             truncate_for_error(name)

@@ -65,7 +65,7 @@ fn delivers(event: &TraceEvent, subject: &TracedMessage) -> bool {
             .is_some_and(|after| after < event.records.unwrap_or(1).into()),
         None => {
             has_entry(event, subject.index)
-                && Pattern::new(topic).is_ok_and(|pattern| pattern.matches(&place.topic))
+                && Pattern::new(topic).is_ok_and(|pattern| pattern.includes(&place.topic))
         }
     }
 }

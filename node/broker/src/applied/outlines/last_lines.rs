@@ -74,7 +74,8 @@ impl Generations {
             self.young_bytes -= memory_bytes(&replaced);
         }
         let age = self.young_since.get_or_insert_with(Instant::now).elapsed();
-        if self.young_bytes >= GENERATION_BYTES || age >= GENERATION_AGE {
+        if self.young_bytes >= crate::platform::memory::cache_bytes(GENERATION_BYTES) || age >= GENERATION_AGE
+        {
             let Self { young, old, .. } = std::mem::take(self);
             self.old = young;
             // Freeing a generation takes milliseconds.

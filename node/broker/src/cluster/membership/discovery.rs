@@ -49,7 +49,7 @@ pub(crate) struct Discovery {
     /// If true, the node only joins an existing cluster and never forms a new cluster (`--rebuild`).
     pub join_only: bool,
     /// The value of `cluster_id` in `cluster.yaml`.
-    pub expected: Option<ClusterId>,
+    pub expected: Option<ExpectedCluster>,
     pub identity: SharedIdentity,
     pub links: Arc<Links>,
     pub names: Arc<Names>,
@@ -94,17 +94,45 @@ impl DiscoveryAction {
     /// action that would create a different cluster becomes a `Conflict`.
     ///
     /// Joining an existing cluster with a different id is still allowed, because restoring a backup changes the id.
-    fn without_founding(self, expected: ClusterId) -> Self {
+    fn without_founding(self, expected: &ExpectedCluster) -> Self {
         match self {
-            Self::Adopt(ref formed) if formed.cluster_id == expected => self,
+            Self::Adopt(ref formed) if formed.cluster_id == expected.id() => self,
             Self::Bootstrap { .. } | Self::WaitForFounder { .. } | Self::Adopt(_) => Self::Conflict {
-                reason: format!(
-                    "cluster.yaml names the cluster {expected}, but this node's data folder is empty and no other node has \
-                     that cluster. Check the volumes and --data-root, or restore a backup. To begin a new, empty cluster, \
-                     remove `cluster_id` and restart the nodes"
-                ),
+                reason: expected.refusal(),
             },
             Self::Wait { .. } | Self::Conflict { .. } | Self::Join { .. } => self,
+        }
+    }
+}
+
+/// A cluster that a node belongs to, even if its data folder is empty.
+#[derive(Clone, Debug)]
+pub enum ExpectedCluster {
+    /// `cluster_id` in `cluster.yaml` names it.
+    Configured(ClusterId),
+    /// The node has been in it, as this file of the data root says.
+    Remembered(ClusterId, std::path::PathBuf),
+}
+
+impl ExpectedCluster {
+    fn id(&self) -> ClusterId {
+        let (Self::Configured(id) | Self::Remembered(id, _)) = self;
+        *id
+    }
+
+    /// Says why the node forms no new cluster.
+    pub fn refusal(&self) -> String {
+        match self {
+            Self::Configured(id) => format!(
+                "cluster.yaml names the cluster {id}, but this node's data folder is empty and no other node has \
+                 that cluster. Check the volumes and --data-root, or restore a backup. To begin a new, empty cluster, \
+                 remove `cluster_id` and restart the nodes"
+            ),
+            Self::Remembered(id, file) => format!(
+                "this node has been in the cluster {id}, but its data folder is empty and no other node has that \
+                 cluster. Mount its disk, or restore a backup. To begin a new, empty cluster, delete {} and restart the node",
+                file.display()
+            ),
         }
     }
 }
@@ -143,7 +171,7 @@ impl Discovery {
                             .to_owned(),
                 };
             }
-            if let Some(expected) = self.expected {
+            if let Some(expected) = &self.expected {
                 step = step.without_founding(expected);
             }
             if reported.as_ref() != Some(&step) {

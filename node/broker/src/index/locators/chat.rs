@@ -20,7 +20,10 @@ mod cursor;
 mod recent;
 mod view;
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::BTreeMap,
+    ops::{Bound, Range},
+};
 
 use bytes::{Bytes, BytesMut};
 use wiber_protocol::{
@@ -204,6 +207,26 @@ impl ChatRows {
             self.0
                 .insert(state.name(key.as_bytes()).name(sender).number(!offset).0, value);
         }
+    }
+
+    /// Returns the first row from `start` on that has `prefix`, and is no reaction that was taken back up to the offset
+    /// `last`. Rows in memory are few, but also have each person's older reactions.
+    fn first_not_withdrawn(
+        &self,
+        start: Bound<&[u8]>,
+        prefix: &[u8],
+        last: u64,
+    ) -> Option<(&Vec<u8>, &Value)> {
+        let mut withdrawn: &[u8] = &[];
+        let rows = self.0.range::<[u8], _>((start, Bound::Unbounded));
+        rows.take_while(|(key, _)| key.starts_with(prefix))
+            .find(|(key, value)| {
+                let (names, inverted) = split_offset(key);
+                if value.detail == Detail::Reaction(false) && !inverted <= last {
+                    withdrawn = names;
+                }
+                names != withdrawn
+            })
     }
 
     fn add_to_run(&mut self, group: Group, offset: u64, entry: u64) {

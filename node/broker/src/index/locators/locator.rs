@@ -15,6 +15,7 @@ use wiber_state::{LiveWeight, PlacedRecords};
 use super::{
     row::{Key, MAX_ROW_OFFSETS, Row, TopicKey, is_chat_key},
     sorted::{Cursor, SortedFile, SortedWriter, Store},
+    withdrawn::WithdrawnRuns,
 };
 use crate::index::Damage;
 
@@ -68,6 +69,7 @@ pub(crate) struct Locator {
     pub(super) file: Arc<SortedFile>,
     /// The result of the leader's last survey of this locator.
     pub surveyed: Mutex<Option<Surveyed>>,
+    pub(super) withdrawn: WithdrawnRuns,
 }
 
 /// The rows of one topic within a step of [`AllRows`].
@@ -128,6 +130,7 @@ impl Locator {
                 path,
                 file: file.into(),
                 surveyed: Mutex::default(),
+                withdrawn: WithdrawnRuns::default(),
             }),
             other => Err(DecodeError::unknown("version", other).into()),
         }
@@ -217,7 +220,7 @@ impl Locator {
             *budget = left;
             let key = Key::decode(cursor.key())?;
             let topic = key.topic.to_vec();
-            if pattern.matches(&String::from_utf8_lossy(key.name))
+            if pattern.includes(&String::from_utf8_lossy(key.name))
                 && cursor.seek(|key| is_before_address(key, &topic, from))?
                 && cursor.key().starts_with(&topic)
             {

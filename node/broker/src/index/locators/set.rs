@@ -15,6 +15,11 @@ pub(crate) struct LocatorSet {
 }
 
 impl LocatorSet {
+    pub(crate) fn open_files(&self) -> usize {
+        let all = self.intact.iter().chain(&self.damaged);
+        all.filter(|locator| locator.path.is_some()).count()
+    }
+
     /// Returns the intact locators from the one with the entry `log_index` on.
     pub(crate) fn starting_at(&self, log_index: u64) -> &[Arc<Locator>] {
         &self.intact[self

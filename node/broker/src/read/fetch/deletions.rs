@@ -98,14 +98,18 @@ impl Replica {
             if !is_listed && state.forgot_early_since(from) {
                 return true;
             }
-            for name in trimmed.into_iter().flatten().filter(|name| pattern.matches(name)) {
+            for name in trimmed
+                .into_iter()
+                .flatten()
+                .filter(|name| pattern.includes(name))
+            {
                 suspects.add(&state, name, place);
             }
             is_listed
         };
         if !is_listed {
             let visit = |state: &State, name: &Arc<str>, _: &Topic| {
-                if pattern.matches(name) {
+                if pattern.includes(name) {
                     suspects.add(state, name, place);
                 }
                 suspects.are_too_many()

@@ -70,7 +70,7 @@ impl Replica {
                     let topic = &*committed.record.topic;
                     let is_visible =
                         !wiber_state::is_hidden(topic) || mutant::is_broken(Mutant::NotesMatchPatterns);
-                    committed.lamport > place.lamport && pattern.matches(topic) && is_visible
+                    committed.lamport > place.lamport && pattern.includes(topic) && is_visible
                 });
                 let state = self.state.read();
                 if !place.is_checked(&state) {

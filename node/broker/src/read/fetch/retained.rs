@@ -49,7 +49,7 @@ impl Replica {
     /// Returns whether a matching topic satisfies `condition`.
     pub(super) async fn any_topic(&self, pattern: &Pattern, condition: impl Fn(&Topic) -> bool) -> bool {
         self.find_topic(pattern.prefix(), None, |_, name, topic| {
-            condition(topic) && pattern.matches(name)
+            condition(topic) && pattern.includes(name)
         })
         .await
     }

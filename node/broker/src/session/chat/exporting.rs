@@ -19,9 +19,11 @@ use wiber_state::State;
 use super::{CallError, Calls};
 use crate::{platform::pauses::yield_if_slice_used, replica::Replica};
 
-/// A page ends after this size, or after this many steps.
+/// A page ends after this size, after this many steps, or after reading records of this cost. Edits and reactions are
+/// read, but add no line.
 const PAGE_BYTES: usize = 256 << 10;
 const PAGE_STEPS: usize = 1_024;
+const PAGE_COST: u64 = 8_192;
 /// The state's lock is held for this many rows or topics.
 const ROWS_AT_ONCE: usize = 256;
 
@@ -67,6 +69,7 @@ struct Export<'a> {
     own_chats: BTreeSet<Arc<str>>,
     lines: Vec<String>,
     bytes: usize,
+    cost: u64,
 }
 
 impl Calls {
@@ -98,6 +101,7 @@ impl Calls {
             own_chats: person.map_or_default(|person| chats_of(&replica.state.read(), person)),
             lines: Vec::from_iter(cursor.is_within_chat().then(|| RESUME_LINE.to_owned())),
             bytes: 0,
+            cost: 0,
         };
         for _ in 0..PAGE_STEPS {
             cursor = match cursor {
@@ -107,7 +111,7 @@ impl Calls {
                 Cursor::Blocks { after } => export.add_blocks(&after.0, &after.1),
                 Cursor::End => break,
             };
-            if export.bytes >= PAGE_BYTES {
+            if export.bytes >= PAGE_BYTES || export.cost >= PAGE_COST {
                 break;
             }
             yield_if_slice_used().await;

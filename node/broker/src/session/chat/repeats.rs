@@ -232,7 +232,7 @@ impl Calls {
         if new.user.is_some_and(|allowance| !allowance.may_search) {
             return Err(Declined::NeedsSearch.into());
         }
-        let _turn = self.turn_to_read(&self.search_turns).await?;
+        let _turn = self.turn_to_search(&new.person).await?;
         let first = sent.start.max(extent.log_start_offset);
         let mut query = extent.query(Start::At(first), max_search_cost(kind) + 1);
         // If the first copy is deleted, its notice can lie anywhere after it.

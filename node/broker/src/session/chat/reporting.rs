@@ -19,11 +19,16 @@ use wiber_state::Committed;
 use super::{
     CallError, Calls, hidden::outcomes_of, messages::escaped_bytes, rooms::refusal, summaries::cost_of,
 };
-use crate::{delivery::released_results::JSON_CONTENT_TYPE, replica::Replica, session::AccessError};
+use crate::{
+    delivery::released_results::JSON_CONTENT_TYPE, platform::pauses::yield_if_slice_used, replica::Replica,
+    session::AccessError,
+};
 
 const JOB_NAME: &str = "report";
 /// A report has the first version and this many edits, the newest ones.
 const MAX_EDITS: usize = 999;
+/// Once a report has read this much of its edits, it leaves the older ones out.
+const MAX_READ_BYTES: usize = 16 << 20;
 /// The most that the names and the reason take as JSON.
 const HEAD_BYTES: usize = 10 << 10;
 /// The size of a version in JSON without its data.
@@ -112,7 +117,7 @@ impl Calls {
         } else if !replica.state.read().is_queue(&asked.queue) {
             return Err(Declined::NoQueue.into());
         }
-        let turn = self.turn_to_read(&self.search_turns).await?;
+        let turn = self.turn_to_search(&asked.caller.person).await?;
         let (body, newest) = self.evidence(&replica, asked, cost).await?;
         drop(turn);
         let key = format!("{} {name} {newest} {}", extent.epoch, asked.caller.person);
@@ -162,17 +167,29 @@ impl Calls {
             .filter(|first| Event::of(&first.record).is_none())
             .ok_or(Declined::NoSuchMessage)?;
         *cost += reader.rows.cost() + cost_of(&first);
-        let mut space = Space::new(
-            self.session.max_message_bytes().min(Report::MAX_JOB_BYTES),
-            edits.len() + 1,
-        );
-        let mut versions = vec![space.take(&first)];
+        let mut loaded = Vec::new();
+        let mut read_bytes = 0;
         for &offset in &edits {
+            if read_bytes >= MAX_READ_BYTES {
+                versions_missing = true;
+                break;
+            }
             // The message may be deleted at this moment. What has been loaded is still evidence.
             let edit = replica.load_offset(name, offset).await?;
             versions_missing |= edit.is_none();
             *cost += edit.as_ref().map_or(0, cost_of);
-            versions.extend(edit.map(|edit| space.take(&edit)));
+            read_bytes += edit.as_ref().map_or(0, |edit| edit.record.body.len());
+            loaded.extend(edit);
+            yield_if_slice_used().await;
+        }
+        let mut space = Space::new(
+            self.session.max_message_bytes().min(Report::MAX_JOB_BYTES),
+            loaded.len() + 1,
+        );
+        let mut versions = vec![space.take(&first)];
+        for edit in loaded {
+            versions.push(space.take(&edit));
+            yield_if_slice_used().await;
         }
         versions[1..].reverse();
         let job = Job {

@@ -1,14 +1,15 @@
 //! Adds, removes and lists the participants of rooms, and sets blocks.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
+use tokio::time::sleep;
 use wiber_protocol::{
     chat::{
         calls::Declined,
         conversation::topic_of,
         op::{ChatChange, ChatOp, ChatOutcome, HISTORY_FORMAT, PARTICIPANTS_FORMAT},
         rooms::{
-            BlockPage, Grant, ListedRoom, MAX_PAGE, Participant, ParticipantPage, Participation, Right,
+            BlockPage, GrantChange, ListedRoom, MAX_PAGE, Participant, ParticipantPage, Participation, Right,
             RoomPage,
         },
         update::ChatUpdate,
@@ -19,14 +20,17 @@ use wiber_protocol::{
 use wiber_state::State;
 use wiber_telemetry::audit::Outcome;
 
-use super::{CallError, Calls, NotStored};
+use super::{CallError, Calls, NotStored, hidden::MAX_WRITE_ATTEMPTS};
 use crate::{
     platform::pauses::yield_if_slice_used,
     replica::Replica,
     rights::SubjectUse,
     session::{AccessError, WriteError},
+    write::joins::keeping_headers,
 };
 
+/// How long adding a participant waits for their earlier change, before it tries again.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// This many rows cost a user as much as one record.
 pub(super) const ROWS_PER_COST: u64 = 8;
 
@@ -159,51 +163,78 @@ impl Calls {
         record: Record,
         is_moot: impl Fn(&State) -> bool,
     ) -> Result<bool, CallError> {
+        let has_changed = self.try_commit(replica, record, is_moot).await?;
+        Ok(has_changed.ok_or(NotStored::Unconfirmed)?)
+    }
+
+    /// Returns `None` if the leader has refused the record as outdated.
+    async fn try_commit(
+        &self,
+        replica: &Replica,
+        record: Record,
+        is_moot: impl Fn(&State) -> bool,
+    ) -> Result<Option<bool>, CallError> {
         if is_moot(&replica.state.read()) && is_moot(&self.session.strong_replica().await?.state.read()) {
-            return Ok(false);
+            return Ok(Some(false));
         }
         match self.session.commit_change(replica, vec![record]).await?[0] {
-            PublishOutcome::Chat(ChatOutcome::Changed(has_changed)) => Ok(has_changed),
+            PublishOutcome::Chat(ChatOutcome::Changed(has_changed)) => Ok(Some(has_changed)),
+            PublishOutcome::Chat(ChatOutcome::Outdated) => Ok(None),
             PublishOutcome::NoMemory => Err(NotStored::NoMemory(self.session.memory_refusal()).into()),
             outcome => Err(refusal(outcome)),
         }
     }
 
+    /// Adds a participant, or changes the options that `change` has.
     pub(super) async fn join(
         &self,
         room: &str,
         person: &str,
-        grant: Grant,
+        change: GrantChange,
     ) -> Result<Participant, CallError> {
+        let row = |state: &State| state.rooms.participation(room, person);
+        let is_changed = |row: &Participation| change.applied_to(Some(row.grant)) == row.grant;
         let joining = async {
-            let row = |state: &State| state.rooms.participation(room, person);
-            let change = ChatChange::Join {
-                person: person.into(),
-                grant,
-            };
-            self.change(room, change, |state| {
-                row(state).is_some_and(|row| row.grant == grant)
-            })
-            .await?;
-            // The leader has applied the change. A follower catches up.
-            let mut found = row(&self.replica()?.state.read()).filter(|row| row.grant == grant);
-            if found.is_none() {
-                found = row(&self.session.strong_replica().await?.state.read());
+            let replica = self.replica_with_rooms().await?;
+            for _ in 0..MAX_WRITE_ATTEMPTS {
+                // A leader of 0.6.0 does not fill in the kept options, so it must get the current ones.
+                if change.whole().is_none() && self.other_leader().is_some() {
+                    self.session.strong_replica().await?;
+                }
+                let grant = change.applied_to(row(&replica.state.read()).map(|row| row.grant));
+                let join = ChatChange::Join {
+                    person: person.into(),
+                    grant,
+                };
+                let mut record = self.change_record(room, join);
+                record.headers = keeping_headers(change);
+                let is_moot = |state: &State| row(state).as_ref().is_some_and(is_changed);
+                if self.try_commit(&replica, record, is_moot).await?.is_none() {
+                    sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+                // The leader has applied the change. A follower catches up.
+                let is_exact = |row: &Participation| row.grant == grant;
+                let mut found = row(&replica.state.read()).filter(is_exact);
+                if found.is_none() {
+                    found = row(&self.session.strong_replica().await?.state.read());
+                }
+                // Somebody may have removed the person at once.
+                let row = found.unwrap_or(Participation {
+                    grant,
+                    joined_after: 0,
+                    read: 0,
+                    own: Vec::new(),
+                });
+                return Ok(Participant::new(person, &row));
             }
-            // Somebody may have removed the person at once.
-            let row = found.unwrap_or(Participation {
-                grant,
-                joined_after: 0,
-                read: 0,
-                own: Vec::new(),
-            });
-            Ok(Participant::new(person, &row))
+            Err(Declined::Overloaded.into())
         };
-        let details = format!(
-            "user={person} allow={} history={}",
-            grant.allow,
-            grant.history.name()
-        );
+        let allow = change.allow.map_or_default(|allow| format!(" allow={allow}"));
+        let history = change
+            .history
+            .map_or_default(|history| format!(" history={}", history.name()));
+        let details = format!("user={person}{allow}{history}");
         self.authorized(room, false, ("add participant", &details), joining)
             .await
     }

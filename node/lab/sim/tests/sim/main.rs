@@ -30,3 +30,4 @@ mod session;
 mod slow_links;
 mod steps;
 mod sweeps;
+mod undone;

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::{chat::conversation::sorted_topic, codec::Compact, pattern::Pattern, wire};
+use crate::{
+    chat::conversation::sorted_topic, codec::Compact, pattern::Pattern, topic_op::CONVERSATION_PREFIX, wire,
+};
 
 /// Which of a person's own conversations a token may subscribe to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,8 +34,11 @@ impl Listable {
     }
 }
 
-/// Matches a name in which `*` stands for any text.
+/// Matches a name in which `*` stands for any text. A conversation matches only if the pattern begins with `dm:`, too.
 pub fn matches_wildcard(pattern: &str, channel: &str) -> bool {
+    if channel.starts_with(CONVERSATION_PREFIX) && !pattern.starts_with(CONVERSATION_PREFIX) {
+        return false;
+    }
     let mut parts = pattern.split('*');
     let (Some(first), Some(last)) = (parts.next(), parts.next_back()) else {
         return pattern == channel;

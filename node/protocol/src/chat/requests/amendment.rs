@@ -7,6 +7,7 @@ use crate::{
         conversation::check_person,
         data::Data,
         message::{MAX_KEY_BYTES, Reacted},
+        portable::check_keys,
     },
     line::{LineError, check_id, check_topic, words::ensure},
 };
@@ -74,8 +75,10 @@ impl Amendment {
             self.id.len() <= MAX_ID_BYTES && check_id(&self.id).is_ok(),
             LineError::Usage("`id` has 1 to 240 bytes and no white space"),
         )?;
-        let Action::React(reacted) = &self.action else {
-            return Ok(());
+        let reacted = match &self.action {
+            Action::Edit(Data::Json(json)) => return check_keys(json.as_bytes()),
+            Action::Edit(_) => return Ok(()),
+            Action::React(reacted) => reacted,
         };
         ensure(
             self.person.is_some(),

@@ -1,14 +1,13 @@
 //! Reads a request from its name and its arguments in JSON, for the users' port and for the line `CALL`.
 
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use super::{
     Action, Amendment, DEFAULT_MESSAGES, MessagesQuery, Request, Window, backend_arguments,
     json::parse_arguments,
 };
 use crate::{
-    chat::{data::Data, message::Reacted},
+    chat::{data::Data, message::Reacted, raw::RawJson},
     line::LineError,
 };
 
@@ -18,7 +17,7 @@ struct Edit {
     channel: String,
     offset: u64,
     id: String,
-    data: Box<RawValue>,
+    data: RawJson,
     encoding: Option<String>,
     seen: Option<u64>,
     epoch: Option<String>,

@@ -1,13 +1,13 @@
 //! Reads the JSON of the calls in which the backend must name a person or a queue, or that only the backend has.
 
 use serde::{Deserialize, Deserializer};
-use serde_json::value::RawValue;
 
 use super::{Report, Request, Setting, json::parse_arguments};
 use crate::chat::{
     calls::Caller,
     import::ImportLines,
     labels::{Json, SettingsChange},
+    raw::RawJson,
     rooms::DEFAULT_PAGE,
 };
 
@@ -78,7 +78,7 @@ struct Export {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Import {
-    lines: Box<RawValue>,
+    lines: RawJson,
     #[serde(default)]
     dry_run: bool,
 }

@@ -99,6 +99,7 @@ impl Wire for Request {
             Self::Import(steps) => put!(out, 30_u8, *steps),
             Self::ImportLines(import) => put!(out, 31_u8, *import),
             Self::Row { person, channel } => put!(out, 32_u8, *person, *channel),
+            Self::Add { room, person, change } => put!(out, 33_u8, *room, *person, *change),
         }
     }
 
@@ -146,6 +147,11 @@ impl Wire for Request {
             32 => Ok(Self::Row {
                 person: reader.get(what)?,
                 channel: reader.get(what)?,
+            }),
+            33 => Ok(Self::Add {
+                room: reader.get(what)?,
+                person: reader.get(what)?,
+                change: reader.get(what)?,
             }),
             other => Err(DecodeError::unknown(what, other)),
         }

@@ -29,10 +29,18 @@ def sender_and_data(record: Record) -> tuple[str | None, Any]:
     if is_plain and not record.text.lstrip().startswith(("{", "[")):
         return _split_sender(record, sender)
     try:
-        value = json.loads(record.text)
+        value = json.loads(record.text, object_pairs_hook=_without_key_twice)
     except (ValueError, RecursionError):
         return _split_sender(record, sender)
     return (sender, value) if _is_portable(value, _MAX_DEPTH) else _split_sender(record, sender)
+
+
+def _without_key_twice(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Parsers keep different values of a key that is there twice, so such JSON counts as text."""
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        raise ValueError("an object has a key twice")
+    return fields
 
 
 def _is_portable(value: object, levels: int) -> bool:

@@ -234,19 +234,20 @@ class Chat:
         room: str,
         person: str,
         *,
-        allow: Collection[Right] = _RIGHTS,
-        history: Literal["all", "since_joining"] = "since_joining",
+        allow: Collection[Right] | None = None,
+        history: Literal["all", "since_joining"] | None = None,
     ) -> Participant:
-        """Adds a person to a room, or replaces both their `allow` and their `history`, also with the defaults. The
-        first call for a topic makes it a room.
+        """Adds a person to a room, or changes their options. An option that is left out stays as it is. The first call
+        for a topic makes it a room.
 
         Args:
             allow: The person may subscribe (`sub`), send (`pub`), read the history (`hst`), and see who is there
-                (`prs`). Default: all four.
-            history: Whether the person also sees the messages from before they joined.
+                (`prs`). Default for a newcomer: all four.
+            history: Whether the person also sees the messages from before they joined. Default for a newcomer:
+                `"since_joining"`.
         """
-        rights = ",".join(checked_names(allow, _RIGHTS, "allow")) or "none"
-        if history not in ("all", "since_joining"):
+        rights = None if allow is None else ",".join(checked_names(allow, _RIGHTS, "allow")) or "none"
+        if history not in ("all", "since_joining", None):
             raise ValueError(f'history is "all" or "since_joining", not {history!r}')
         command = line("ROOM ADD", one_topic(room), person_word(person), allow=rights, history=history)
         return participant_of((await self._change(command)).document)

@@ -57,8 +57,8 @@ export class Answer {
     return this.lines[0]?.split(" ")[at] ?? "";
   }
 
-  document<T>(): T {
-    return JSON.parse(this.lines[0]?.replace(/^OK \S+ /, "") ?? "");
+  document<T>(reviver?: Parameters<typeof JSON.parse>[1]): T {
+    return JSON.parse(this.lines[0]?.replace(/^OK \S+ /, "") ?? "", reviver);
   }
 }
 

@@ -27,7 +27,29 @@ export function senderAndData(record: StoredRecord): [string | null, unknown] {
   } catch {
     return splitSender(record, sender);
   }
-  return isPortable(value, MAX_DEPTH) ? [sender, value] : splitSender(record, sender);
+  return isPortable(value, MAX_DEPTH) && !hasKeyTwice(record.text) ? [sender, value] : splitSender(record, sender);
+}
+
+/** @internal A reviver for `JSON.parse`, which keeps the digits of a whole number that is too long for JavaScript. */
+export function keepLongIntegers(_key: string, value: unknown, context?: { source?: string }): unknown {
+  const digits = context?.source ?? "";
+  const isRounded = typeof value === "number" && /^-?\d+$/.test(digits) && !Number.isSafeInteger(value);
+  return isRounded ? (JSON as JSON & { rawJSON(text: string): unknown }).rawJSON(digits) : value;
+}
+
+/** Parsers keep different values of a key that is there twice, so such JSON counts as text. `json` must be valid. */
+function hasKeyTwice(json: string): boolean {
+  const open: Set<string>[] = [];
+  for (const [token, text, colon] of json.matchAll(/("[^"\\]*(?:\\.[^"\\]*)*")\s*(:)?|[{}]/g)) {
+    if (token === "{") open.push(new Set());
+    else if (token === "}") open.pop();
+    else if (colon && text) {
+      const key: string = JSON.parse(text);
+      if (open.at(-1)?.has(key)) return true;
+      open.at(-1)?.add(key);
+    }
+  }
+  return false;
 }
 
 /** Returns whether every language can read the value. Other JSON counts as text, such as `5e71234`. */

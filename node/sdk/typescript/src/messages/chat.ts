@@ -22,6 +22,7 @@ import {
   type Room,
   type Sent,
 } from "../forms/chat.js";
+import { keepLongIntegers } from "../forms/chat-data.js";
 import { codeOf, OutcomeUnknown, Refused } from "../forms/errors.js";
 import { checkedNames, line, newId, oneTopic, refuseOthers, word } from "../forms/line.js";
 import { StoredRecord } from "../forms/message.js";
@@ -83,9 +84,9 @@ export interface MessagesOptions {
 }
 
 export interface ParticipantOptions {
-  /** What the person may do in the room. The default is all four rights. */
+  /** What the person may do in the room. A newcomer gets all four rights by default. */
   allow?: readonly Right[];
-  /** With "all", the person also sees the messages from before they joined. The default is "since_joining". */
+  /** With "all", the person also sees the messages from before they joined. A newcomer gets "since_joining". */
   history?: Participant["history"];
 }
 
@@ -226,15 +227,16 @@ export class Chat {
   }
 
   /**
-   * Adds a person to a room, or replaces both their `allow` and their `history`, also with the defaults. The first call
-   * for a topic makes it a room.
+   * Adds a person to a room, or changes their options. An option that is left out stays as it is. The first call for a
+   * topic makes it a room.
    */
   async addParticipant(room: string, person: string, options: ParticipantOptions = {}): Promise<Participant> {
-    const { allow = RIGHTS, history = "since_joining", ...others } = anObject(options);
+    const { allow, history, ...others } = anObject(options);
     refuseOthers(others, "a participant");
-    if (!["all", "since_joining"].includes(history))
+    if (history !== undefined && !["all", "since_joining"].includes(history))
       throw new RangeError(`history is "all" or "since_joining", not ${inspect(history)}`);
-    const terms = { allow: checkedNames(allow, RIGHTS, "allow").join() || "none", history };
+    const rights = allow === undefined ? undefined : checkedNames(allow, RIGHTS, "allow").join() || "none";
+    const terms = { allow: rights, history };
     return participantOf((await this.#change(line(["ROOM ADD", oneTopic(room), named(person)], terms))).document());
   }
 
@@ -317,13 +319,14 @@ export class Chat {
 
   /**
    * Returns a page of the lines that `wiber chats export` writes: everything, or what `user` can see. A page can be
-   * empty although more follow.
+   * empty although more follow. A whole number that JavaScript would round comes as `JSON.rawJSON`, so that it is
+   * written and imported unchanged.
    */
   async export(options: { user?: string } & Pick<PageOptions, "after"> = {}): Promise<Page<Record<string, unknown>>> {
     const { user, after, ...others } = anObject(options);
     refuseOthers(others, "an export");
     const answer = await this.#read(call("export", { user: anyone(user), after }));
-    const page = answer.document<Paged & { lines: Record<string, unknown>[] }>();
+    const page = answer.document<Paged & { lines: Record<string, unknown>[] }>(keepLongIntegers);
     return { items: page.lines, nextAfter: page.next_after };
   }
 

@@ -70,7 +70,7 @@ impl State {
         from: u64,
     ) -> Option<Vec<&'a Topic>> {
         let topics = self.topics.candidates(pattern).filter(|(name, topic)| {
-            topic.last_log_index >= from && topic.records() > 0 && pattern.matches(name)
+            topic.last_log_index >= from && topic.records() > 0 && pattern.includes(name)
         });
         (!self.has_many_candidates(pattern)).then(|| topics.map(|(_, topic)| topic).collect())
     }

@@ -10,7 +10,7 @@ use std::{
 
 use parking_lot::RwLock;
 
-use super::{ChatRows, Value};
+use super::{ChatRows, Detail, Value};
 use crate::index::{
     Damage,
     locators::{locator::Locator, sorted::Cursor},
@@ -47,15 +47,22 @@ impl Open {
     }
 
     /// Moves to the first row from the key `first` on, or without it to the next row. Clears `value` at the end of the
-    /// rows that begin with `prefix`.
-    fn step(&mut self, first: Option<&[u8]>, prefix: &[u8]) -> Result<(), Damaged> {
+    /// wanted rows.
+    fn step(&mut self, first: Option<&[u8]>, wanted: &Wanted) -> Result<(), Damaged> {
+        let prefix = &wanted.prefix;
         self.value = match &mut self.position {
             Position::InLocator(locator, cursor) => {
                 let mut read = || {
-                    let has_row = match first {
+                    let mut has_row = match first {
                         Some(first) => cursor.seek(|key| key < first)?,
                         None => cursor.advance()?,
                     };
+                    if has_row && wanted.not_withdrawn_by.is_some() {
+                        has_row = locator.withdrawn.pass(cursor, |at| {
+                            Ok(at.key().starts_with(prefix)
+                                && Value::decode(at.value())?.detail == Detail::Reaction(false))
+                        })?;
+                    }
                     let is_wanted = has_row && cursor.key().starts_with(prefix);
                     Ok(is_wanted.then(|| Value::decode(cursor.value())).transpose()?)
                 };
@@ -64,7 +71,10 @@ impl Open {
             Position::InRecent(rows, key) => {
                 let rows = rows.read();
                 let start = first.map_or(Bound::Excluded(&key[..]), Bound::Included);
-                let found = rows.0.range::<[u8], _>((start, Bound::Unbounded)).next();
+                let found = match wanted.not_withdrawn_by {
+                    Some(last) => rows.first_not_withdrawn(start, prefix, last),
+                    None => rows.0.range::<[u8], _>((start, Bound::Unbounded)).next(),
+                };
                 found
                     .filter(|(found, _)| found.starts_with(prefix))
                     .map(|(found, value)| {
@@ -77,9 +87,25 @@ impl Open {
     }
 }
 
-/// The rows whose keys begin with a prefix. A row can be there several times. The cursor only moves forward.
+/// Which rows a cursor has.
+pub(super) struct Wanted {
+    pub prefix: Vec<u8>,
+    /// Leaves out each reaction that its own source shows as taken back, up to this offset.
+    pub not_withdrawn_by: Option<u64>,
+}
+
+impl Wanted {
+    pub(super) fn all_with(prefix: &[u8]) -> Self {
+        Self {
+            prefix: prefix.to_vec(),
+            not_withdrawn_by: None,
+        }
+    }
+}
+
+/// The wanted rows of all sources. A row can be there several times. The cursor only moves forward.
 pub(super) struct ChatCursor {
-    prefix: Vec<u8>,
+    wanted: Wanted,
     /// The source with the current row comes last.
     open: Vec<Open>,
     steps: u64,
@@ -97,12 +123,12 @@ impl ChatCursor {
     /// Begins at the key `first`.
     pub(super) fn new(
         sources: &[Source],
-        prefix: &[u8],
+        wanted: Wanted,
         first: &[u8],
         all_steps: Arc<AtomicU64>,
     ) -> Result<Self, Damaged> {
         let mut cursor = Self {
-            prefix: prefix.to_vec(),
+            wanted,
             open: Vec::new(),
             steps: 0,
             all_steps,
@@ -116,7 +142,7 @@ impl ChatCursor {
                 position,
                 value: None,
             };
-            open.step(Some(first), prefix)?;
+            open.step(Some(first), &cursor.wanted)?;
             cursor.insert(open);
         }
         Ok(cursor)
@@ -133,12 +159,12 @@ impl ChatCursor {
     /// Returns the current row's key without the prefix, and its value.
     pub(super) fn row(&self) -> Option<(&[u8], Value)> {
         let source = self.open.last()?;
-        Some((&source.key()[self.prefix.len()..], source.value?))
+        Some((&source.key()[self.wanted.prefix.len()..], source.value?))
     }
 
     pub(super) fn advance(&mut self) -> Result<(), Damaged> {
         if let Some(mut source) = self.open.pop() {
-            source.step(None, &self.prefix)?;
+            source.step(None, &self.wanted)?;
             self.insert(source);
         }
         Ok(())
@@ -147,7 +173,7 @@ impl ChatCursor {
     /// Moves to the first row from the key `first` on, unless the cursor is there already.
     pub(super) fn seek(&mut self, first: &[u8]) -> Result<(), Damaged> {
         while let Some(mut source) = self.open.pop_if(|source| source.key() < first) {
-            source.step(Some(first), &self.prefix)?;
+            source.step(Some(first), &self.wanted)?;
             self.insert(source);
         }
         Ok(())

@@ -13,7 +13,7 @@ use std::{
 
 use super::{
     Detail, Group, OFFSET_BYTES, TopicKey,
-    cursor::{ChatCursor, Damaged, Source},
+    cursor::{ChatCursor, Damaged, Source, Wanted},
     hash_of_id, split_offset,
 };
 
@@ -71,13 +71,58 @@ fn state_row(cursor: &ChatCursor) -> Option<StateRow<'_>> {
     })
 }
 
+/// Finds the edits, and the reactions that are on. The work does not grow with the reactions that were taken back.
+struct Standing {
+    group: Group,
+    last: u64,
+    /// The rows that no source by itself shows as taken back.
+    candidates: ChatCursor,
+    /// Tells whether another source has a newer row for a candidate.
+    all: ChatCursor,
+}
+
+impl Standing {
+    /// Returns the next of these rows for `target`, without moving past it.
+    fn next(&mut self, target: u64) -> Result<Option<StateRow<'_>>, Damaged> {
+        while let Some(row) = state_row(&self.candidates).filter(|row| row.target == target) {
+            if row.offset > self.last {
+                self.candidates.advance()?;
+                continue;
+            }
+            let names = self.group.clone().number(target).name(row.key).name(row.person);
+            self.all.seek(&names.clone().number(!self.last).0)?;
+            let is_newest = state_row(&self.all).is_some_and(|newest| newest.offset == row.offset);
+            if is_newest && row.is_on != Some(false) {
+                break;
+            }
+            self.candidates.seek(&names.end())?;
+        }
+        Ok(state_row(&self.candidates).filter(|row| row.target == target))
+    }
+}
+
 impl ChatView {
     fn group(&self, kind: u8) -> Group {
         Group::new(&self.topic, kind)
     }
 
     fn cursor(&self, prefix: &[u8], first: &[u8]) -> Result<ChatCursor, Damaged> {
-        ChatCursor::new(&self.sources, prefix, first, self.steps.clone())
+        ChatCursor::new(&self.sources, Wanted::all_with(prefix), first, self.steps.clone())
+    }
+
+    /// Begins a search in the group [`Group::STATE`] at the key `first`.
+    fn standing(&self, first: &[u8]) -> Result<Standing, Damaged> {
+        let group = self.group(Group::STATE);
+        let wanted = Wanted {
+            prefix: group.0.clone(),
+            not_withdrawn_by: Some(self.last),
+        };
+        Ok(Standing {
+            candidates: ChatCursor::new(&self.sources, wanted, first, self.steps.clone())?,
+            all: self.cursor(&group.0, first)?,
+            group,
+            last: self.last,
+        })
     }
 
     /// Returns what the searches so far cost a user, in records.
@@ -102,7 +147,7 @@ impl ChatView {
         let mut runs = Vec::new();
         // Search each source by itself, because a run of one can contain runs of another.
         for source in self.sources.chunks(1) {
-            let mut cursor = ChatCursor::new(source, &group.0, &first, self.steps.clone())?;
+            let mut cursor = ChatCursor::new(source, Wanted::all_with(&group.0), &first, self.steps.clone())?;
             while let Some(run) = cursor
                 .row()
                 .and_then(|(key, value)| value.run(key))
@@ -191,29 +236,17 @@ impl ChatView {
     ) -> Result<Vec<Amended>, Damaged> {
         let group = self.group(Group::STATE);
         let of_target = |target: u64| group.clone().number(target);
-        let mut cursor = self.cursor(&group.0, &of_target(targets.first().copied().unwrap_or(0)).0)?;
+        let mut standing = self.standing(&of_target(targets.first().copied().unwrap_or(0)).0)?;
         let mut all = vec![Amended::default(); targets.len()];
         for (amended, &target) in all.iter_mut().zip(targets) {
-            cursor.seek(&of_target(target).0)?;
-            // The key and the person of the last reaction that has counted. Their older ones follow it.
-            let mut decided = Vec::new();
-            while let Some(row) = state_row(&cursor).filter(|row| row.target == target) {
-                let names = cursor.row().map_or_default(|(key, _)| split_offset(key).0);
+            standing.candidates.seek(&of_target(target).0)?;
+            while let Some(row) = standing.next(target)? {
                 match row.is_on {
-                    _ if row.offset > self.last || names == decided => {}
-                    None => {
-                        amended.edit = Some(row.offset);
-                        cursor.seek(&of_target(target).name(&[]).name(&[]).end())?;
-                        continue;
-                    }
-                    Some(is_on) => {
-                        names.clone_into(&mut decided);
-                        if is_on {
-                            amended.add_reaction(&row, asking);
-                        }
-                    }
+                    None => amended.edit = Some(row.offset),
+                    Some(_) => amended.add_reaction(&row, asking),
                 }
-                cursor.advance()?;
+                let next = of_target(target).name(row.key).name(row.person).end();
+                standing.candidates.seek(&next)?;
             }
         }
         Ok(all)
@@ -230,14 +263,12 @@ impl ChatView {
         let group = self.group(Group::STATE);
         let of_target = group.clone().number(target);
         let first = of_target.clone().name(&[]).end();
-        let mut anybody = self.cursor(&group.0, &first)?;
+        let mut anybody = self.standing(&first)?;
         let mut own = self.cursor(&group.0, &first)?;
         let mut found = BTreeMap::new();
-        while let Some(row) = state_row(&anybody).filter(|row| row.target == target) {
+        while let Some(row) = anybody.next(target)? {
             let of_key = of_target.clone().name(row.key);
-            if row.offset > self.last {
-                anybody.advance()?;
-            } else if row.is_on == Some(true) && is_stored(row.offset) {
+            let next = if is_stored(row.offset) {
                 own.seek(&of_key.clone().name(person.as_bytes()).number(!self.last).0)?;
                 let is_own = |of: &StateRow<'_>| {
                     (of.target, of.key, of.person) == (target, row.key, person.as_bytes())
@@ -247,10 +278,11 @@ impl ChatView {
                     .filter(|of| of.is_on == Some(true) && is_stored(of.offset))
                     .map(|of| of.offset);
                 found.insert(String::from_utf8_lossy(row.key).into_owned(), offset);
-                anybody.seek(&of_key.end())?;
+                of_key.end()
             } else {
-                anybody.seek(&of_key.name(row.person).end())?;
-            }
+                of_key.name(row.person).end()
+            };
+            anybody.candidates.seek(&next)?;
         }
         Ok(found)
     }

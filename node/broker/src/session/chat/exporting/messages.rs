@@ -10,7 +10,7 @@ use wiber_protocol::chat::{
 use wiber_state::{Committed, Query, Start};
 
 use super::{Chat, Cursor, Export, PAGE_BYTES};
-use crate::{index::Amended, read::fetch::FetchError};
+use crate::{index::Amended, read::fetch::FetchError, session::chat::summaries::cost_of};
 
 /// One step reads this many records, of any kind.
 const RECORDS_AT_ONCE: usize = 512;
@@ -40,15 +40,18 @@ impl Export<'_> {
         let query = Query {
             end: chat.end.saturating_add(1),
             created_index: Some(chat.created),
+            limit: RECORDS_AT_ONCE as u64,
             ..Query::new(&chat.name, Start::AtLeast(after + 1))
         };
         let mut messages = Vec::new();
         let mut last = chat.end;
         let mut visited = 0;
         let mut bytes = 0;
+        let mut cost = 0;
         let mut visit = |mut stored: Committed| {
             let offset = stored.offset;
             visited += 1;
+            cost += cost_of(&stored);
             bytes += stored.record.body.len();
             if Event::of(&stored.record).is_none() {
                 // Copy the body, because a slice would keep its whole log entry in memory.
@@ -62,6 +65,7 @@ impl Export<'_> {
             ControlFlow::Break(())
         };
         self.replica.visit_forwards(query, &mut visit).await?;
+        self.cost += cost;
         let offsets: Vec<_> = messages.iter().map(|message| message.offset).collect();
         let all_amended = self
             .replica

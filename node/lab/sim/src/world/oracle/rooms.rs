@@ -18,7 +18,7 @@ use wiber_protocol::chat::{
     conversation::people_of,
     labels::{Json, Settings},
     requests::{Action, Amendment},
-    rooms::{Grant, History, Right, RoomEvent},
+    rooms::{Grant, GrantChange, History, Right, RoomEvent},
 };
 use wiber_state::State;
 
@@ -53,6 +53,8 @@ pub(crate) struct Channel {
     sent: BTreeMap<String, (NewMessage, u64)>,
     /// The edits and reactions that the clients have asked for, by id.
     amendments: BTreeMap<String, Amendment>,
+    /// The changes of participants that the backend has asked for.
+    additions: Vec<(String, GrantChange)>,
     /// An edit or a reaction that the state still has, although its message is gone.
     orphan: Option<u64>,
     /// All records from offset 1 on, also the deleted ones.

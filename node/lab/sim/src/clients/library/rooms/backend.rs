@@ -1,10 +1,12 @@
 //! Changes of participants and blocks, and deletions. The backend makes them, and users make some for themselves.
 
+use tokio::time::Instant;
 use wiber_client::{Publish, UserError, calls::CallError};
 use wiber_protocol::chat::{
     calls::{Call, Declined, NewMessage, Reply},
     conversation::people_of,
-    rooms::{Grant, History, Right},
+    requests::{Request, Response},
+    rooms::{GrantChange, History, Right},
 };
 
 use super::{Action, DEADLINE, people_in};
@@ -44,15 +46,20 @@ impl Action<'_> {
             self.person.to_owned(),
         );
         let rights: Vec<_> = Right::ALL.into_iter().filter(|_| dice.permille(870)).collect();
-        let grant = Grant {
-            allow: rights.into(),
-            history: dice.pick(&[History::SinceJoining, History::SinceJoining, History::All]),
+        let history = dice.pick(&[History::SinceJoining, History::SinceJoining, History::All]);
+        let change = GrantChange {
+            allow: dice.permille(700).then(|| rights.into()),
+            history: dice.permille(700).then_some(history),
         };
-        let result = self.call(Call::Join { room, person, grant }, Reply::joined).await;
-        self.note(&("add", &result)).await;
-        result.map_or_else(tolerate, |_| {
+        self.model(|of| of.begin_add(self.person, change));
+        let request = Request::add_participant(room, person, change);
+        let until = Instant::now() + DEADLINE;
+        let joined = |response: Response| response.reply()?.joined();
+        let result = Box::pin(self.client.request_chat(request, until, &mut 0, joined)).await;
+        self.note(&("add", change, &result)).await;
+        result.map_err(CallError::from).map_or_else(tolerate, |_| {
             self.check(Count::RoomsChanged, |of| {
-                of.check_granted(self.floor, self.person, Some(grant))
+                of.check_granted(self.floor, self.person, Some(change))
             })
         })
     }

@@ -4,7 +4,7 @@
 use wiber_protocol::chat::{
     calls::{HistoryPage, MAX_UNREAD_TOTAL, NewMessage, Start},
     conversation::Conversation,
-    rooms::{Grant, ParticipantPage, Right},
+    rooms::{Grant, GrantChange, ParticipantPage, Right},
 };
 
 use super::{Channel, Message, Rooms, Seat, Verdict, Version, require};
@@ -100,11 +100,18 @@ impl Channel {
         self.now.is_room && !self.now.exists
     }
 
+    pub(crate) fn begin_add(&mut self, person: &str, change: GrantChange) {
+        self.additions.push((person.to_owned(), change));
+    }
+
     /// `None` stands for a removal.
-    pub(crate) fn check_granted(&self, floor: u64, person: &str, grant: Option<Grant>) -> Verdict {
-        let holds = |at: &Version| at.seats.get(person).map(|seat| seat.grant) == grant;
+    pub(crate) fn check_granted(&self, floor: u64, person: &str, change: Option<GrantChange>) -> Verdict {
+        let holds = |at: &Version| {
+            let grant = at.seats.get(person).map(|seat| seat.grant);
+            grant == change.map(|change| change.applied_to(grant))
+        };
         require(self.since(floor).any(holds), || {
-            format!("{person} has not got {grant:?}")
+            format!("{person} has not got {change:?}")
         })
     }
 

@@ -5,7 +5,7 @@ use wiber_protocol::{
         conversation::{HEADER_SENDER, people_of},
         message::Event,
         op::{ChatChange, ChatOp, ChatOutcome, HEADER_DELETED, HEADER_ERASED, HEADER_QUIET, OffsetRuns},
-        rooms::{Right, RoomChange, RoomEvent},
+        rooms::{Grant, GrantChange, Right, RoomChange, RoomEvent},
     },
     record::Record,
     rpc::PublishOutcome,
@@ -171,6 +171,17 @@ impl Channel {
         Ok(())
     }
 
+    /// Each option of a stored grant must be one that a call has given, or the one that the person had.
+    fn check_asked(&self, person: &str, grant: Grant) -> Verdict {
+        let seat = self.now.seats.get(person).filter(|_| !self.is_deleting);
+        let earlier = seat.map(|seat| seat.grant);
+        let explains =
+            |(name, change): &(String, GrantChange)| name == person && change.applied_to(earlier) == grant;
+        require(self.additions.iter().any(explains), || {
+            format!("no call leads {person} from {earlier:?} to {grant:?}")
+        })
+    }
+
     /// Returns whether anything has changed, or `None` if the model cannot know.
     fn change(&mut self, change: &ChatChange) -> Option<bool> {
         match change {
@@ -223,6 +234,9 @@ impl Channel {
                 }
             }
             (PublishOutcome::Chat(ChatOutcome::Changed(found)), Some(ChatOp::Change(change))) => {
+                if let ChatChange::Join { person, grant } = change {
+                    self.check_asked(person, *grant)?;
+                }
                 let expected = self.change(change);
                 return require(expected != Some(!found), || {
                     format!("{change:?} is answered with {found}")
