@@ -81,7 +81,6 @@ struct Admin {
     node: Session,
     events: Arc<Events>,
     gate: Arc<Gate>,
-    metrics_without_conversations: bool,
 }
 
 /// Serves the admin port to the clients that `gate` admits, until `shutdown` is cancelled. Then closes every
@@ -93,7 +92,6 @@ pub(crate) async fn serve(
     host_names: Vec<String>,
     node: Session,
     upkeep: Router,
-    metrics_without_conversations: bool,
     shutdown: CancellationToken,
 ) {
     let events = Arc::new(Events::new(shutdown.clone()));
@@ -102,7 +100,6 @@ pub(crate) async fn serve(
             node,
             events: Arc::clone(&events),
             gate: Arc::clone(&gate),
-            metrics_without_conversations,
         },
         upkeep,
         host_names,

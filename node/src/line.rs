@@ -70,7 +70,8 @@ impl Clients {
 /// Accepts the clients that `gate` admits, until `stop` is cancelled.
 pub async fn serve(listener: Listener, gate: Arc<Gate>, clients: Arc<Clients>, stop: CancellationToken) {
     let mut acceptor = Acceptor::new(listener, gate.limit(), RefusalAnswer::Line, stop.clone())
-        .allowing_pauses(clients.machines.clone());
+        .allowing_pauses(clients.machines.clone())
+        .reserving(gate.descriptors_of_index());
     while let Some(Accepted { stream, slot, .. }) = acceptor.next().await {
         let (gate, clients, stop) = (gate.clone(), clients.clone(), stop.clone());
         wiber_broker::platform::runtime::spawn(async move {

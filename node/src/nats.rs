@@ -141,7 +141,8 @@ impl Port {
     /// stops.
     pub(crate) async fn serve(self: Arc<Self>, listener: Listener, gate: Arc<Gate>, transport: Transport) {
         let mut acceptor = Acceptor::new(listener, gate.limit(), RefusalAnswer::Close, self.stop.clone())
-            .allowing_pauses(Arc::default());
+            .allowing_pauses(Arc::default())
+            .reserving(gate.descriptors_of_index());
         while let Some(Some(Accepted { stream, peer, slot })) =
             self.info.lame_duck.run_until_cancelled(acceptor.next()).await
         {

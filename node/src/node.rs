@@ -31,7 +31,7 @@ pub(crate) struct PortContext {
     /// The host on which the NATS ports listen.
     pub nats_host: String,
     pub nats: nats::Info,
-    pub metrics_without_conversations: bool,
+    pub known_cluster: wiber_folder::known_cluster::KnownCluster,
 }
 
 /// Runs the node on its ports until `stop` is cancelled. Returns an error if the node cannot start or cannot continue,
@@ -47,7 +47,7 @@ pub(crate) async fn run(
         settings,
         nats_host,
         nats,
-        metrics_without_conversations,
+        known_cluster,
     } = serving;
     let (access, host) = (settings.access.clone(), settings.own.listen_host().to_owned());
     let mut host_names = vec![settings.own.spec().host, settings.own.host.clone()];
@@ -64,6 +64,7 @@ pub(crate) async fn run(
     let reloader = Reloader::start(settings, broker.clone())?;
     runtime::spawn(broker.clone().watch_disk());
     runtime::spawn(broker.clone().watch_memory());
+    runtime::spawn(remember_cluster(broker.clone(), known_cluster));
     crate::watching::start(&broker);
     let gate = |limit| Gate::new(access.clone(), broker.clone(), limit);
     let port = nats::Port::start(broker.nats_node(), nats, ended.clone());
@@ -78,7 +79,7 @@ pub(crate) async fn run(
     limits.clients = limits.clients.div_ceil(1 + open.count());
     for (listener, transport) in listeners {
         if let Some(listener) = listener {
-            let gate = Gate::new(access.for_nats(), broker.clone(), limits.clients);
+            let gate = Gate::for_clients(access.for_nats(), broker.clone(), limits.clients, limits.spare);
             let listener = Listener::from_socket(listener, &nats_host)?;
             runtime::spawn(port.clone().serve(listener, gate, transport));
         }
@@ -118,17 +119,16 @@ pub(crate) async fn run(
     let clients = Clients::new(broker.session(Rights::none()), LAG_RECORDS);
     runtime::spawn(line::serve(
         listener,
-        gate(limits.clients),
+        Gate::for_clients(access.clone(), broker.clone(), limits.clients, limits.spare),
         clients.clone(),
         ended.clone(),
     ));
     runtime::spawn(admin::serve(
         Listener::from_socket(ports.admin, &host)?,
-        gate(limits.admin),
+        Gate::new(access.for_admin(), broker.clone(), limits.admin),
         host_names,
         broker.session(Rights::none()),
         admin::upkeep::routes(reloader).merge(client_ports::routes(clients, port)),
-        metrics_without_conversations,
         ended.clone(),
     ));
     let listener = Listener::from_socket(ports.time_lines, &host)?;
@@ -142,6 +142,16 @@ pub(crate) async fn run(
     let lived = broker.live(&stop, &ended).await;
     broker.audit.end_period();
     lived
+}
+
+/// Notes the node's cluster in the data root, once the node is in one.
+async fn remember_cluster(broker: Arc<Broker>, known: wiber_folder::known_cluster::KnownCluster) {
+    let Some(cluster) = broker.await_cluster_id().await else {
+        return;
+    };
+    if let Err(error) = runtime::blocking(move || known.write(cluster)).await.flatten() {
+        tracing::warn!(target: "node", "{error}; set `cluster_id` in cluster.yaml, so that a missing folder founds no new cluster");
+    }
 }
 
 /// Adds signatures and injected faults to the time probes.

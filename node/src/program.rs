@@ -6,12 +6,12 @@ mod rebuild;
 mod signals;
 mod threads;
 
-use std::{process::ExitCode, sync::Arc};
+use std::{process::ExitCode, sync::Arc, time::Duration};
 
 use rand::Rng;
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
-    NotOpened, Start, Timings,
+    ExpectedCluster, NotOpened, Start, Timings,
     clock::{Clock, ClusterClock, FalseClock, Lamport, SystemClock},
     new_cluster,
     platform::{
@@ -23,9 +23,11 @@ use wiber_folder::{
     atomic_file::OsFiles,
     data_dir::{self, DataDir},
     identity::{Identity, member_from_spec},
+    known_cluster::KnownCluster,
     origin, unstarted,
 };
 use wiber_net::{
+    login::is_insecure,
     open_files,
     ports::{Ports, unreachable_warning},
 };
@@ -43,7 +45,7 @@ use crate::{
     node::{self, PortContext, connection_limits::ConnectionLimits},
     program::{cli::Args, signals::Signals},
     reload::Settings,
-    security::{Access, TlsTransport},
+    security::{Access, TlsTransport, check_exposure},
 };
 
 const UNDONE_REMOVALS_WARNING: &str = "if log entries are lost, their removals of users are undone, and those users' tokens \
@@ -135,19 +137,24 @@ fn prepare(
     own_entry: NodeEntry,
 ) -> anyhow::Result<PreparedNode> {
     let pinned_log_format = parse_pin(std::env::var_os(PIN_VARIABLE))?;
-    let access = Access::default();
+    let access = Access::new(Duration::from_secs(args.certificate_seconds));
     access.load(&file, &args.config, &own_entry)?;
-    let machine = machine(args, &access)?;
+    let memory_limit = memory::Limit::parse(std::env::var_os(memory::LIMIT_VARIABLE).as_deref())?;
+    let mut machine = machine(args, &access);
     let mut ports = Ports::bind(&own_entry)?;
     let nats_listen = args.nats_listen.as_deref().filter(|address| !address.is_empty());
     let taken = ports.bind_nats(&own_entry, nats_listen, file.nats.optional)?;
+    let address = widest_address(&ports, &own_entry)?;
+    check_exposure(&file, &args.id, address, is_insecure())?;
     let (config, spec) = (file.cluster(), own_entry.spec());
     let false_clock = system_clock(args);
     let clock: Arc<dyn Clock> = false_clock.clone();
     let (folder, aside) = open_folder(args, &spec, &config, clock.wall_us())?;
     let mut rng = rand::rng();
-    let mut identity = Identity::load_or_create(&folder.identity_path(), &args.id, &mut rng, &OsFiles)?;
+    let identity = Identity::load_or_create(&folder.identity_path(), &args.id, &mut rng, &OsFiles)?;
     check_cluster(&file, &identity, &folder)?;
+    let known_cluster = KnownCluster::of_node(&args.data_root, &args.id);
+    let expected_cluster = expected_cluster(&file, &identity, &known_cluster)?;
     let lamport = Arc::new(Lamport::open(&folder.lamport_path(), OsFiles)?);
     let console = logging::install(
         &folder.console_log_path(),
@@ -170,37 +177,25 @@ fn prepare(
     for warning in &warnings {
         tracing::warn!(target: "node", "{warning}");
     }
-    if let Some(injected) = false_clock.injected_fault() {
-        let (skew_ms, drift_ppm) = (injected.skew_ms, injected.drift_ppm);
-        tracing::warn!(target: "clock", "clock fault injected: {skew_ms:+} ms, {drift_ppm:+} ppm");
-    }
-    if let Some(aside) = aside {
-        tracing::warn!(target: "node", "renamed the old data folder to {}; rejoining as a new member", aside.display());
-    }
-    let old_cluster = identity.cluster_id;
-    if args.force_new_cluster {
-        let entry = args.give_up_entry;
-        identity =
-            new_cluster::force_new_cluster(identity, &spec, &config, &folder, entry, args.prepare, &mut rng)?;
-    } else {
-        identity.allow_new_cluster(&folder.identity_path(), &OsFiles)?;
-    }
-    if identity.cluster_id != old_cluster || args.give_up_entry.is_some() {
-        tracing::warn!(target: "node", "{UNDONE_REMOVALS_WARNING}");
-    }
+    log_unusual_start(&false_clock, aside.as_deref());
+    let identity = repair(args, identity, &spec, &config, &folder)?;
     origin::check(folder.path(), &identity, &config)?;
     let own = ClockIdentity {
         name: args.id.clone(),
         machine: machine_id(),
         run: rng.next_u64(),
     };
+    let clock = Arc::new(ClusterClock::new(clock, own).with_faults(false_clock, args.allow_faults));
+    machine.memory = memory_limit.map(|limit| fit_memory(limit, &config, &spec, clock.clone()));
+    let mut log_options = LogOptions::new(Stamp::default());
+    log_options.hot_tail_bytes = memory::cache_bytes(log_options.hot_tail_bytes);
 
     let start = Start {
         commit,
         machine,
         config,
         file: file.summary(),
-        expected_cluster: file.expected_cluster(),
+        expected_cluster,
         timings: Timings::for_network(file.network),
         own: member_from_spec(&spec),
         warnings,
@@ -210,13 +205,13 @@ fn prepare(
         identity,
         identity_path: folder.identity_path(),
         log_dir: folder.log_dir(),
-        log_options: LogOptions::new(Stamp::default()),
+        log_options,
         index_dir: folder.index_dir(),
         state_limits: wiber_broker::StateLimits::default(),
         first_log_format: args.first_log_format,
         pinned_log_format,
         lamport,
-        clock: Arc::new(ClusterClock::new(clock, own).with_faults(false_clock, args.allow_faults)),
+        clock,
         run_seed: rng.next_u64(),
     };
     let nats_host = nats_listen.unwrap_or(own_entry.listen_host()).to_owned();
@@ -224,16 +219,68 @@ fn prepare(
         nats: nats::Info::from_config(&file, &own_entry, &ports, start.identity.raft_id),
         settings: Settings {
             path: args.config.clone(),
-            address: widest_address(&ports, &own_entry)?,
+            address,
             file,
             own: own_entry,
             access,
         },
         ports,
         nats_host,
-        metrics_without_conversations: args.metrics_without_conversations,
+        known_cluster,
     };
     Ok((start, serving, folder, console))
+}
+
+/// Carries out `--force-new-cluster`, and warns if the options give log entries up.
+fn repair(
+    args: &Args,
+    mut identity: Identity,
+    spec: &NodeSpec,
+    config: &ClusterConfig,
+    folder: &DataDir,
+) -> anyhow::Result<Identity> {
+    let old_cluster = identity.cluster_id;
+    if args.force_new_cluster {
+        let entry = args.give_up_entry;
+        identity = new_cluster::force_new_cluster(
+            identity,
+            spec,
+            config,
+            folder,
+            entry,
+            args.prepare,
+            &mut rand::rng(),
+        )?;
+    } else {
+        identity.allow_new_cluster(&folder.identity_path(), &OsFiles)?;
+    }
+    if identity.cluster_id != old_cluster || args.give_up_entry.is_some() {
+        tracing::warn!(target: "node", "{UNDONE_REMOVALS_WARNING}");
+    }
+    Ok(identity)
+}
+
+/// `aside` is where `--rebuild` has moved the old data folder.
+fn log_unusual_start(clock: &FalseClock, aside: Option<&std::path::Path>) {
+    if let Some(injected) = clock.injected_fault() {
+        let (skew_ms, drift_ppm) = (injected.skew_ms, injected.drift_ppm);
+        tracing::warn!(target: "clock", "clock fault injected: {skew_ms:+} ms, {drift_ppm:+} ppm");
+    }
+    if let Some(aside) = aside {
+        tracing::warn!(target: "node", "renamed the old data folder to {}; rejoining as a new member", aside.display());
+    }
+}
+
+/// Sizes the node's caches for `limit`, and returns the gauge of its memory.
+fn fit_memory(
+    limit: memory::Limit,
+    config: &ClusterConfig,
+    own: &NodeSpec,
+    clock: Arc<ClusterClock>,
+) -> memory::MemoryGauge {
+    // No other node has answered yet, so only their hosts tell which ones share this machine.
+    limit.fit_caches(config.nodes.iter().filter(|node| node.host == own.host).count());
+    limit.gauge(move || clock.nodes_on_own_machine())
 }
 
 /// Returns the machine's clock, with the fault that the flags ask for.
@@ -307,16 +354,32 @@ fn check_cluster(file: &ConfigFile, identity: &Identity, folder: &DataDir) -> an
     Ok(())
 }
 
-fn machine(args: &Args, access: &Access) -> anyhow::Result<Machine> {
+/// Returns the cluster that the node belongs to even with an empty folder. Fails if no other node could have its data.
+fn expected_cluster(
+    file: &ConfigFile,
+    identity: &Identity,
+    known: &KnownCluster,
+) -> anyhow::Result<Option<ExpectedCluster>> {
+    if let Some(id) = file.expected_cluster() {
+        return Ok(Some(ExpectedCluster::Configured(id)));
+    }
+    let Some(id) = known.read()?.filter(|_| identity.cluster_id.is_none()) else {
+        return Ok(None);
+    };
+    let expected = ExpectedCluster::Remembered(id, known.path.clone());
+    anyhow::ensure!(file.nodes.len() > 1, expected.refusal());
+    Ok(Some(expected))
+}
+
+fn machine(args: &Args, access: &Access) -> Machine {
     let mut machine = Machine::real();
-    machine.memory = memory::real_gauge(std::env::var_os(memory::LIMIT_VARIABLE).as_deref())?;
     if access.security().is_some() {
         machine.transport = Arc::new(TlsTransport::new(access.clone()));
     }
     if args.allow_faults || std::env::var_os(wiber_protocol::status::FAULTS_KEY_VARIABLE).is_some() {
         machine.prepare_faults(args.allow_faults);
     }
-    Ok(machine)
+    machine
 }
 
 /// Returns warnings about the addresses on which the node listens. `taken` lists the node's ports that other programs
@@ -330,15 +393,17 @@ fn warnings(file: &ConfigFile, own: &NodeEntry, ports: &Ports, taken: &[u16]) ->
 
 /// See [`Settings::address`].
 fn widest_address(ports: &Ports, own: &NodeEntry) -> std::io::Result<std::net::IpAddr> {
-    let nats = ports
-        .nats
-        .as_ref()
-        .or(ports.nats_websocket.as_ref())
-        .unwrap_or(&ports.client)
-        .local_addr()?;
-    let mut addresses = wiber_net::names::known(own.listen_host()).into_iter();
-    Ok(addresses
-        .find(|address| !address.ip().to_canonical().is_loopback())
-        .unwrap_or(nats)
-        .ip())
+    let client = ports.client.local_addr()?;
+    let mut addresses = wiber_net::names::known(own.listen_host());
+    addresses.push(client);
+    for listener in [&ports.nats, &ports.nats_websocket, &ports.nats_monitor]
+        .into_iter()
+        .flatten()
+    {
+        addresses.push(listener.local_addr()?);
+    }
+    let open = addresses
+        .iter()
+        .find(|address| !address.ip().to_canonical().is_loopback());
+    Ok(open.unwrap_or(&client).ip())
 }

@@ -1,17 +1,20 @@
 //! Applies changes of `cluster.yaml` and of the certificates while the node runs.
 
-use std::{io, path::PathBuf, sync::Arc};
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use parking_lot::Mutex;
 use wiber_broker::{Broker, platform::runtime};
-use wiber_net::{expiry, files};
+use wiber_net::{expiry, files, login::is_insecure};
 use wiber_protocol::{
-    config::{ConfigFile, NatsEntry, NodeEntry, TlsDir},
+    config::{ConfigFile, NatsEntry, NodeEntry},
     status::Difference,
 };
 
-use crate::security::{Access, open_access_warning, tls_files};
+use crate::security::{Access, check_exposure, tls_files};
+
+/// How often a node looks whether its own certificate needs to be renewed.
+const RENEWAL_CHECK_PERIOD: Duration = Duration::from_mins(1);
 
 /// The configuration that the node was started with.
 pub(crate) struct Settings {
@@ -39,6 +42,7 @@ impl Reloader {
             broker,
         });
         reloader.warn_if_open(&reloader.started.file);
+        runtime::spawn(reloader.clone().renew_certificate());
         let access = reloader.started.access.clone();
         runtime::spawn(expiry::watch(
             move || access.expiry_warnings(),
@@ -55,16 +59,36 @@ impl Reloader {
 
     fn paths(&self) -> Vec<PathBuf> {
         let Settings { path, own, .. } = &self.started;
-        let dir = self
-            .applied
-            .lock()
-            .tls
-            .as_ref()
-            .map(|tls| TlsDir::beside(path, &tls.dir));
-        dir.iter()
-            .flat_map(|dir| tls_files(dir, &own.id))
-            .chain([path.clone()])
-            .collect()
+        let mut paths = tls_files(&self.applied.lock(), path, &own.id);
+        paths.push(path.clone());
+        paths
+    }
+
+    /// Renews the certificate that the node signs itself. Runs forever.
+    async fn renew_certificate(self: Arc<Self>) {
+        let period = RENEWAL_CHECK_PERIOD.min(self.started.access.certificate_lifetime / 8);
+        loop {
+            tokio::time::sleep(period).await;
+            if !self.started.access.is_renewal_due() {
+                continue;
+            }
+            let reloader = self.clone();
+            // Use the file that is in force, so that a mistake in cluster.yaml cannot let the certificate expire.
+            let renew = move || {
+                let Settings {
+                    path, own, access, ..
+                } = &reloader.started;
+                access.load(&reloader.applied.lock(), path, own)
+            };
+            match runtime::blocking(renew)
+                .await
+                .map_err(anyhow::Error::from)
+                .flatten()
+            {
+                Ok(()) => tracing::info!(target: "node", "renewed the certificate"),
+                Err(error) => tracing::warn!(target: "node", "cannot renew the certificate: {error:#}"),
+            }
+        }
     }
 
     /// Reads all files, and applies all or nothing. Returns the changed keys that need a restart. Blocks the thread.
@@ -106,13 +130,18 @@ impl Reloader {
             file.users.is_some() || applied.users.is_none(),
             "{name} has no `users`; to let everybody in, restart the node"
         );
-        if let Some((now, before)) = file.tls.as_ref().zip(applied.tls.as_ref()) {
-            let opens = (now.trust_loopback && !before.trust_loopback) || (now.optional && !before.optional);
-            ensure!(
-                !opens,
-                "{name}: to turn `tls.trust_loopback` or `tls.optional` on, restart the node"
-            );
-        }
+        let openings = |file: &ConfigFile| {
+            let is_optional = file.tls.as_ref().is_some_and(|tls| tls.optional);
+            [file.trusts_loopback(is_insecure()), is_optional]
+        };
+        ensure!(
+            openings(&file)
+                .into_iter()
+                .zip(openings(applied))
+                .all(|(now, before)| before || !now),
+            "{name}: to turn `tls.trust_loopback` or `tls.optional` on, restart the node"
+        );
+        check_exposure(&file, &own.id, self.started.address, is_insecure())?;
         let expiries = access.expiries();
         access.load(&file, path, own)?;
         self.broker.set_config_summary(file.summary());
@@ -131,7 +160,8 @@ impl Reloader {
     }
 
     fn warn_if_open(&self, file: &ConfigFile) {
-        let warning = open_access_warning(file, &self.started.own.id, self.started.address);
+        let warning = check_exposure(file, &self.started.own.id, self.started.address, is_insecure());
+        let warning = warning.unwrap_or_else(|refusal| Some(refusal.to_string()));
         if let Some(warning) = warning.as_ref().filter(|_| !self.broker.has_warning("open")) {
             tracing::warn!(target: "node", "{warning}");
         }

@@ -2,6 +2,7 @@
 
 mod authority;
 mod files;
+mod kubernetes;
 
 use std::{
     io::{BufRead as _, Read as _},
@@ -13,7 +14,6 @@ use clap::Args;
 use wiber_net::tls::{Credentials, CredentialsError, NodeTls};
 use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir, is_node_id};
 
-use self::authority::Authority;
 pub(crate) use self::files::write_random;
 use crate::{
     exit::usage_error,
@@ -28,7 +28,8 @@ const DEFAULT_DIR: &str = "certs";
 #[derive(Debug, Args)]
 #[command(after_help = concat!(
     "The files go to `tls.dir`, or else to certs/ beside the configuration. Run the command again after you add or move a \
-     node: it keeps the CA, and every certificate that is valid for 30 more days.\n\n",
+     node: it keeps the CA, and every certificate that is valid for 30 more days. With `tls.automatic`, the nodes sign their \
+     own certificates, and this command makes the passwords of the logins without a `password_hash`.\n\n",
     exit_codes!("if all files are there", "if a file cannot be made")
 ))]
 pub(crate) struct CertsOptions {
@@ -47,8 +48,11 @@ pub(crate) struct CertsOptions {
     renew: bool,
     /// How long new certificates of nodes are valid
     #[arg(long, value_name = "N", default_value_t = 825, conflicts_with = "user",
-        value_parser = clap::value_parser!(u64).range(1..=authority::CA_DAYS))]
-    days: u64,
+        value_parser = clap::value_parser!(u32).range(1..=i64::from(authority::CA_DAYS)))]
+    days: u32,
+    /// In a pod of Kubernetes: also store the files as this Secret, unless it exists
+    #[arg(long, value_name = "NAME", conflicts_with = "user")]
+    kubernetes_secret: Option<String>,
 }
 
 fn user_name(text: &str) -> Result<String, CredentialsError> {
@@ -69,10 +73,16 @@ pub(crate) fn run(options: &CertsOptions) -> anyhow::Result<()> {
     let config = read_config(path).map_err(usage_error)?;
     let dir = TlsDir::beside(path, config.tls.as_ref().map_or(DEFAULT_DIR, |tls| &tls.dir));
     files::create_dir(&dir.0)?;
-    match &options.user {
-        Some(user) => make_password(&dir, user, options.renew),
-        None => make_certificates(&dir, &config, path, options),
+    if let Some(user) = &options.user {
+        return make_password(&dir, user, options.renew);
     }
+    make_certificates(&dir, &config, path, options)?;
+    if let Some(name) = &options.kubernetes_secret {
+        let is_new = kubernetes::create_secret(name, &dir.0)?;
+        let verb = if is_new { "made" } else { "kept" };
+        print(&format!("{verb} the Secret {name}\n"))?;
+    }
+    Ok(())
 }
 
 /// Generates a password file for `user` if none exists, and prints the user's entry. The output is pure YAML, so it can
@@ -145,6 +155,7 @@ fn make_certificates(
     options: &CertsOptions,
 ) -> anyhow::Result<()> {
     let report = |verb: &str, file: PathBuf| print(&format!("{verb} {}\n", file.display()));
+    let is_automatic = config.tls.as_ref().is_some_and(|tls| tls.automatic);
     if !dir.ca().exists() {
         // Refuse to create a new CA if node certificates exist, because the nodes that have the old CA would not trust
         // the new one.
@@ -153,24 +164,28 @@ fn make_certificates(
             "{} has certificates but no ca.pem; copy ca.pem there, or remove the folder to begin with a new CA",
             dir.0.display()
         );
-        Authority::create(dir)?;
+        let days = if is_automatic {
+            authority::AUTOMATIC_CA_DAYS
+        } else {
+            authority::CA_DAYS
+        };
+        authority::create(dir, days)?;
         report("made", dir.ca())?;
     }
     for node in &config.nodes {
-        let hosts = [&node.host]
-            .into_iter()
-            .chain(&node.advertise)
-            .chain(&config.aliases);
-        let hosts: Vec<&str> = hosts.map(|host| wiber_net::names::bare(host)).collect();
+        let hosts = wiber_net::authority::hosts_of(node, config);
         if let Some(host) = hosts.iter().find(|host| !wiber_net::tls::can_name(host)) {
             anyhow::bail!(
                 "no certificate can name `{host}`; write an address in full, and a name with other letters than a to z in its `xn--` form"
             );
         }
+        if is_automatic {
+            continue;
+        }
         if !options.renew && is_usable(dir, node, &hosts) {
             report("kept", dir.node_cert(&node.id))?;
         } else {
-            Authority::open(dir)?.issue(node, hosts, options.days)?;
+            authority::issue(dir, node, &hosts, options.days)?;
             report("made", dir.node_cert(&node.id))?;
         }
     }
@@ -178,9 +193,17 @@ fn make_certificates(
         files::write_random(&dir.time_key())?;
         report("made", dir.time_key())?;
     }
-    print(
-        "Each node needs ca.pem, time.key and its own node-<id>.pem and node-<id>.key. Clients need only ca.pem.\n",
-    )?;
+    for password in config.logins_with_files().map(|name| dir.password(name)) {
+        if !password.exists() {
+            files::write_random(&password)?;
+            report("made", password)?;
+        }
+    }
+    print(if is_automatic {
+        "Each node needs all of these files. A client needs ca.pem and its password.\n"
+    } else {
+        "Each node needs ca.pem, time.key and its own node-<id>.pem and node-<id>.key. Clients need only ca.pem.\n"
+    })?;
     if config.tls.is_none() {
         let path = path.display();
         print(&format!(

@@ -188,12 +188,16 @@ impl NodesOptions {
 
     fn install_login(&self) -> anyhow::Result<()> {
         let path = self.source()?.file();
-        let tls = path.map(read_config).transpose()?.and_then(|config| config.tls);
-        let given = Login {
+        let config = path.map(read_config).transpose()?;
+        let mut given = Login {
             ca: self.tls_ca.clone(),
             user: self.user.clone(),
             password_file: self.password_file.clone(),
         };
+        if let Some(config) = &config {
+            given = given.or_usual("admin", config);
+        }
+        let tls = config.and_then(|config| config.tls);
         login::install(given.read(path.zip(tls.as_ref()))?);
         given.watch_files(path.zip(tls.as_ref()), crate::output::warn)?;
         Ok(())

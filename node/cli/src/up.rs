@@ -86,9 +86,9 @@ struct GatewayArgs {
     /// The secrets that sign the users' tokens [default: app.secret in the data folder, which is made if it is missing]
     #[arg(long, env = "WIBER_APP_SECRET_FILE", value_name = "FILE")]
     app_secret_file: Option<PathBuf>,
-    /// Let users recover a channel's past only if they have the right to its history
-    #[arg(long)]
-    app_recovery_needs_history: bool,
+    /// With `=false`, users recover a channel's past even without the right to its history
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    app_recovery_needs_history: Option<OsString>,
     /// Add a job to this queue for each message of a conversation or a room
     #[arg(long, value_name = "NAME")]
     app_queue: Option<OsString>,
@@ -138,6 +138,7 @@ impl GatewayArgs {
             ("--app-check", &self.app_check),
             ("--app-check-secret-file", &self.app_check_secret_file),
             ("--app-reports", &self.app_reports),
+            ("--app-recovery-needs-history", &self.app_recovery_needs_history),
             ("--app-port", &self.app_port.map(|port| port.to_string().into())),
             ("--app-secret-file", &self.app_secret(data_root)?.map(Into::into)),
         ] {
@@ -145,9 +146,6 @@ impl GatewayArgs {
         }
         words.extend(self.allow_faults.then(|| "--allow-faults".into()));
         words.extend(self.app_events.then(|| "--app-events".into()));
-        if self.app_recovery_needs_history {
-            words.push("--app-recovery-needs-history".into());
-        }
         words.extend_from_slice(&self.more);
         Ok(words)
     }

@@ -6,6 +6,7 @@ pub mod backup;
 pub mod data_dir;
 pub mod identity;
 mod in_place;
+pub mod known_cluster;
 pub mod log_version;
 pub mod origin;
 pub mod repair;

@@ -5,7 +5,7 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
-use wiber_protocol::topic_op::CONVERSATION_PREFIX;
+use wiber_protocol::{jobs::RESULTS_PREFIX, topic_op::CONVERSATION_PREFIX};
 use wiber_telemetry::metrics::{CONTENT_TYPE, Kind, render_process};
 
 use super::{Admin, login::MonitorAccess};
@@ -100,12 +100,11 @@ pub(super) async fn handle(
             u8::from(has_failed),
         );
         render_process(&mut page);
-        if admin.metrics_without_conversations {
-            // Filter the finished text, so that the option covers every metric and label.
-            let lines = page.text.split_inclusive('\n');
-            return lines.filter(|line| !names_conversation(line)).collect();
-        }
-        page.text
+        // Filter the finished text, so that the rule covers every metric.
+        let lines = page.text.split_inclusive('\n');
+        lines
+            .filter(|line| !names_chat(line, |name| report.is_room(name)))
+            .collect::<String>()
     });
     match rendered.await {
         Ok(text) => ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response(),
@@ -117,8 +116,39 @@ pub(super) async fn handle(
     }
 }
 
-/// Whether a line contains a conversation's name, also within a name such as `dead.dm:ada:bob.push`.
-fn names_conversation(line: &str) -> bool {
-    line.match_indices(CONVERSATION_PREFIX)
-        .any(|(at, _)| !line[..at].ends_with(char::is_alphanumeric))
+/// Whether a series is about a conversation or a room, or about a topic such as `dead.dm:ada:bob.push` that names one.
+fn names_chat(line: &str, is_room: impl Fn(&str) -> bool) -> bool {
+    let Some(mut topic) = topic_label(line) else {
+        return false;
+    };
+    loop {
+        if topic.starts_with(CONVERSATION_PREFIX) || is_room(&topic) {
+            return true;
+        }
+        let of_results = topic.strip_prefix(RESULTS_PREFIX);
+        let Some(origin) = topic.strip_prefix("dead.").or(of_results) else {
+            return false;
+        };
+        // The name of a group follows, which can have dots, too.
+        if origin.match_indices('.').any(|(end, _)| is_room(&origin[..end])) {
+            return true;
+        }
+        topic = origin.to_owned();
+    }
+}
+
+/// Returns the topic or the queue of a series.
+fn topic_label(line: &str) -> Option<String> {
+    let (_, value) = line
+        .split_once("topic=\"")
+        .or_else(|| line.split_once("queue=\""))?;
+    let mut signs = value.chars();
+    let mut name = String::new();
+    loop {
+        match signs.next()? {
+            '"' => return Some(name),
+            '\\' => name.push(signs.next()?),
+            sign => name.push(sign),
+        }
+    }
 }

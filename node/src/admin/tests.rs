@@ -141,7 +141,6 @@ impl TestServer {
             vec!["box7".into()],
             broker.session(Rights::none()),
             Router::new(),
-            false,
             shutdown.clone(),
         ));
         Self {

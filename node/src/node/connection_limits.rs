@@ -2,7 +2,8 @@
 //! node that cannot open the next file of its log stores no more messages.
 
 /// The number of file descriptors that are kept for the node's own work: up to 64 log segments that are being read, 24
-/// connections that are being refused, and about 30 other files and sockets. The rest is spare.
+/// connections that are being refused, and about 30 other files and sockets. The rest is spare. The files that the index
+/// keeps open grow with the log, so they lower the number of clients instead.
 const RESERVED_FILE_DESCRIPTORS: usize = 160;
 
 const MAX_CLIENTS: usize = 16_384;
@@ -22,6 +23,8 @@ pub(crate) struct ConnectionLimits {
     pub admin: usize,
     /// Connections that send time requests as text lines.
     pub time: usize,
+    /// The descriptors that no limit uses.
+    pub spare: usize,
 }
 
 impl ConnectionLimits {
@@ -36,6 +39,7 @@ impl ConnectionLimits {
             peers,
             admin,
             time,
+            spare: clients.saturating_sub(MAX_CLIENTS),
         }
     }
 
@@ -74,6 +78,7 @@ mod tests {
             peers,
             admin,
             time,
+            spare: 0,
         };
         assert_eq!(ConnectionLimits::new(0), limits(1, 1, 1, 1));
         assert_eq!(ConnectionLimits::new(256), limits(80, 16, 16, 16));
@@ -85,7 +90,10 @@ mod tests {
             MAX_TIME_PORT_CONNECTIONS,
         );
         assert_eq!(ConnectionLimits::new(16_800), most);
-        assert_eq!(ConnectionLimits::new(usize::MAX), most);
+        assert_eq!(
+            ConnectionLimits::new(20_000),
+            ConnectionLimits { spare: 3_200, ..most }
+        );
     }
 
     #[test]

@@ -96,9 +96,9 @@ pub(crate) struct Args {
     /// The address on which the NATS ports listen, such as 0.0.0.0 in a container [default: that of the other ports]
     #[arg(long, env = "WIBER_NATS_LISTEN", value_name = "ADDRESS", value_parser = without_port)]
     pub nats_listen: Option<String>,
-    /// Leave out the metrics that name a conversation such as dm:ada:bob, and thereby its two people
-    #[arg(long, env = "WIBER_METRICS_WITHOUT_CONVERSATIONS", value_parser = clap::builder::FalseyValueParser::new())]
-    pub metrics_without_conversations: bool,
+    /// How long a certificate is valid that the node signs itself. Tests of its renewal shorten this
+    #[arg(long, hide = true, default_value_t = crate::security::OWN_CERTIFICATE_LIFETIME.as_secs(), value_parser = clap::value_parser!(u64).range(3..1 << 32))]
+    pub certificate_seconds: u64,
     /// The log format in which a new cluster begins. Tests of format upgrades start with an older one
     #[arg(long, hide = true, default_value_t = NEWEST_LOG_FORMAT, value_parser = clap::value_parser!(u32).range(1..=i64::from(NEWEST_LOG_FORMAT)))]
     pub first_log_format: u32,

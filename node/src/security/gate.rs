@@ -1,7 +1,7 @@
 //! Authenticates the connections of one port.
 //!
-//! A port accepts both TLS and plain text, and distinguishes them by the first byte. So programs on the node's own
-//! machine can connect without TLS, and other plain-text clients receive a readable error.
+//! A port accepts both TLS and plain text, and distinguishes them by the first byte. So trusted programs
+//! can connect without TLS, and other plain-text clients receive a readable error.
 
 use std::{
     io::{self, Cursor},
@@ -25,7 +25,7 @@ use wiber_net::{
     tls::{Chain, Credentials, Stream},
 };
 
-use super::{Access, Login, Rules, transport::ACCEPTED, users::Account};
+use super::{Access, Login, PortKind, Rules, transport::ACCEPTED, users::Account};
 use crate::{
     rare::poll_only_when_woken,
     socket::{Input, Output},
@@ -60,6 +60,8 @@ pub struct Gate {
     access: Access,
     broker: Arc<Broker>,
     limit: usize,
+    /// How many files the index may keep open before they lower `limit`.
+    spare_descriptors: usize,
     pending: PendingLogins,
     refusal_logged: Mutex<LogInterval>,
 }
@@ -82,6 +84,8 @@ pub(crate) struct Caller {
 enum AdmittedBy {
     /// The caller needed no login.
     Trust,
+    /// See [`Rules::may_be_node`].
+    NodesAddress,
     Guest(Arc<Account>),
     Login(Arc<Account>),
 }
@@ -111,10 +115,13 @@ impl Caller {
                 .await
                 .map(AdmittedBy::Login)
                 .ok_or(Unauthorized::WrongLogin),
+            (_, Some(_)) if rules.may_be_node(self.address, self.gate.access.port) => {
+                Ok(AdmittedBy::NodesAddress)
+            }
             (_, Some(reason)) => rules
                 .guest
                 .clone()
-                .filter(|_| self.gate.access.is_nats)
+                .filter(|_| self.gate.access.port == PortKind::Nats)
                 .map(AdmittedBy::Guest)
                 .ok_or(reason),
             (_, None) => Ok(AdmittedBy::Trust),
@@ -123,6 +130,7 @@ impl Caller {
             admitted_by.inspect_err(|reason| self.gate.log_refusal(self.address, &reason.to_string()))?;
         let rights = match &admitted_by {
             AdmittedBy::Trust => Rights::All,
+            AdmittedBy::NodesAddress => Rights::without_messages(),
             AdmittedBy::Guest(account) | AdmittedBy::Login(account) => account.rights(),
         };
         *self.admitted_by.lock() = Some(admitted_by);
@@ -139,7 +147,7 @@ impl Caller {
 
     /// Returns why the caller would be refused without a password, or `None` if the caller needs no password.
     fn refusal(&self, rules: &Rules) -> Option<Unauthorized> {
-        if rules.trusts(self.address, self.gate.access.is_nats) {
+        if rules.trusts(self.address, self.gate.access.port) {
             None
         } else if rules.security.is_some() && !self.is_tls {
             Some(Unauthorized::NeedsTls)
@@ -155,6 +163,7 @@ impl Caller {
             (None, _) => false,
             (_, Some(Unauthorized::NeedsTls)) => true,
             (Some(AdmittedBy::Trust), refusal) => refusal.is_some(),
+            (Some(AdmittedBy::NodesAddress), _) => !rules.may_be_node(self.address, self.gate.access.port),
             (Some(AdmittedBy::Guest(account)), _) => rules
                 .guest
                 .as_ref()
@@ -183,11 +192,22 @@ impl Caller {
 impl Gate {
     /// Creates the gate of a port that has up to `limit` connections at once.
     pub(crate) fn new(access: Access, broker: Arc<Broker>, limit: usize) -> Arc<Self> {
+        Self::for_clients(access, broker, limit, usize::MAX)
+    }
+
+    /// Like [`Self::new`], for a port whose connections give way to the open files of the index.
+    pub(crate) fn for_clients(
+        access: Access,
+        broker: Arc<Broker>,
+        limit: usize,
+        spare_descriptors: usize,
+    ) -> Arc<Self> {
         let pending = PendingLogins::new((limit / 2).clamp(1, MAX_PENDING));
         Arc::new(Self {
             access,
             broker,
             limit,
+            spare_descriptors,
             pending,
             refusal_logged: Mutex::default(),
         })
@@ -199,11 +219,21 @@ impl Gate {
     }
 
     fn trusts(&self, address: IpAddr) -> bool {
-        self.access.rules().trusts(address, self.access.is_nats)
+        self.access.rules().trusts(address, self.access.port)
     }
 
     pub(crate) fn limit(&self) -> usize {
         self.limit
+    }
+
+    /// Returns a function that tells how many of the port's connections the index's files take away.
+    pub(crate) fn descriptors_of_index(self: &Arc<Self>) -> impl Fn() -> usize + use<> {
+        let gate = self.clone();
+        move || {
+            gate.broker
+                .open_index_files()
+                .saturating_sub(gate.spare_descriptors)
+        }
     }
 
     pub(crate) fn requirements(&self, address: IpAddr) -> PortRequirements {

@@ -4,6 +4,7 @@
 use std::{
     fs,
     net::TcpListener,
+    os::unix::fs::MetadataExt as _,
     path::Path,
     process::{Command, Stdio},
 };
@@ -140,17 +141,58 @@ fn a_second_process_on_a_data_directory_is_refused_and_the_first_continues() {
 }
 
 #[test]
-fn a_node_creates_files_only_in_its_own_directory() {
+fn a_node_keeps_its_data_in_one_directory_that_other_accounts_cannot_read() {
     let cluster = Cluster::start(1);
-    let console = cluster.node_folder(0).join("logs").join("console.log");
-    wait_for("the node writes its log", TIMEOUT, || {
-        fs::metadata(&console).ok().filter(|file| file.len() > 0)
+    wait_for("the node notes its cluster", TIMEOUT, || {
+        cluster.data_root().join("n1.cluster").exists().then_some(())
     });
-    let names: Vec<_> = fs::read_dir(cluster.data_root())
+    let mut names: Vec<_> = fs::read_dir(cluster.data_root())
         .expect("a folder")
         .map(|entry| entry.expect("an entry").file_name())
         .collect();
-    assert_eq!(names, ["n1"]);
+    names.sort();
+    assert_eq!(names, [".gitignore", "n1", "n1.cluster"]);
+    assert_eq!(cluster.node_folder(0).metadata().unwrap().mode() & 0o007, 0);
+}
+
+#[test]
+fn a_node_whose_folder_is_missing_founds_no_new_cluster() {
+    for count in [1, 2] {
+        let mut cluster = Cluster::start(count);
+        for at in 0..count {
+            let note = cluster.node_folder(at).with_extension("cluster");
+            wait_for("the node notes its cluster", TIMEOUT, || {
+                note.exists().then_some(())
+            });
+            cluster.stop(at);
+            fs::remove_dir_all(cluster.node_folder(at)).unwrap();
+        }
+        if count == 1 {
+            let mut command = real_node_command("n1", &cluster.config(), &cluster.data_root());
+            assert_refused(&mut command, &["has been in the cluster", "n1.cluster"]);
+        } else {
+            (0..count).for_each(|at| cluster.start_node(at));
+            cluster.await_log_line(0, "has been in the cluster");
+            assert_eq!(cluster.leader(), None);
+        }
+    }
+}
+
+#[test]
+fn a_node_that_strangers_could_reach_is_refused() {
+    let cluster = Cluster::with_nodes(1);
+    cluster.open_nats_ports();
+    let command = || real_node_command("n1", &cluster.config(), &cluster.data_root());
+    let words = ["without TLS and logins", "`wiber certs`"];
+    assert_refused(command().env("WIBER_NATS_LISTEN", "0.0.0.0"), &words);
+    let config = fs::read_to_string(cluster.config()).unwrap();
+    fs::write(
+        cluster.config(),
+        config.replace("port:", "listen: 0.0.0.0, port:"),
+    )
+    .unwrap();
+    assert_refused(&mut command(), &words);
+    assert!(!cluster.data_root().exists());
 }
 
 #[test]

@@ -105,7 +105,7 @@ pub(crate) fn read_root_store(ca: &Path) -> Result<(Arc<RootCertStore>, Option<E
 }
 
 /// Reads the certificates in a PEM file. Fails if there is none.
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let pem = read(path, "certificate")?;
     match CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>() {
         Ok(found) if !found.is_empty() => Ok(found),

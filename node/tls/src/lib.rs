@@ -10,14 +10,16 @@ mod files;
 mod node;
 mod plain;
 mod stream;
+mod web;
 
 pub use crate::{
     connector::Connector,
     credentials::{Credentials, CredentialsError},
     expiry::Expiry,
     failure::{explain, is_denied},
-    files::{TlsError, provider, server_config},
+    files::{TlsError, certificates, provider, server_config},
     node::{NodeTls, can_name},
     plain::NO_TLS_ALERT,
     stream::{Chain, Halves, Stream},
+    web::web_config,
 };

@@ -4,11 +4,11 @@
 use std::{io, path::Path, sync::Arc};
 
 use rustls::{
-    ServerConfig,
+    RootCertStore, ServerConfig,
     client::{WebPkiServerVerifier, danger::ServerCertVerifier as _},
-    pki_types::{ServerName, UnixTime},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _},
     server::{WebPkiClientVerifier, danger::ClientCertVerifier},
-    sign::SingleCertAndKey,
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -29,7 +29,28 @@ impl NodeTls {
     /// Reads the three PEM files. Fails if a client or node that connects to `host` would refuse the certificate.
     /// Blocks the thread.
     pub fn load(ca: &Path, cert: &Path, key: &Path, host: &str) -> Result<Self, TlsError> {
-        let ((roots, ca_expiry), own) = (files::read_root_store(ca)?, files::certified_key(cert, key)?);
+        let roots = files::read_root_store(ca)?;
+        Self::with_key(ca, roots, files::certified_key(cert, key)?, cert, host)
+    }
+
+    /// Like [`Self::load`], for a certificate and a key in PEM that were just made with the file `ca_key`.
+    pub fn from_pem(ca: &Path, ca_key: &Path, cert: &str, key: &str, host: &str) -> Result<Self, TlsError> {
+        let invalid = |error: &dyn std::fmt::Display| TlsError::new(ca_key, error);
+        let cert = CertificateDer::from_pem_slice(cert.as_bytes()).map_err(|error| invalid(&error))?;
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| invalid(&error))?;
+        let own =
+            CertifiedKey::from_der(vec![cert], key, &files::provider()).map_err(|error| invalid(&error))?;
+        Self::with_key(ca, files::read_root_store(ca)?, own.into(), ca_key, host)
+    }
+
+    /// Errors about the certificate name the file `cert`.
+    fn with_key(
+        ca: &Path,
+        (roots, ca_expiry): (Arc<RootCertStore>, Option<Expiry>),
+        own: Arc<CertifiedKey>,
+        cert: &Path,
+        host: &str,
+    ) -> Result<Self, TlsError> {
         let of_servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), files::provider())
             .build()
             .map_err(|error| TlsError::new(ca, error))?;

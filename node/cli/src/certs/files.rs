@@ -40,6 +40,7 @@ impl TempFile {
 
     /// Replaces the target by this file.
     pub(super) fn commit(self) -> anyhow::Result<()> {
+        give_to_owner_of_folder(&self.path)?;
         copy_owner_and_mode(&self.path, &self.target)?;
         fs::rename(&self.path, &self.target)
             .with_context(|| format!("cannot write {}", self.target.display()))
@@ -70,6 +71,16 @@ pub(crate) fn write_random(path: &Path) -> anyhow::Result<()> {
 
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     wiber_net::secrets::read_text(path).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// Gives a file that root has made to the owner of its folder, which is the account of the service.
+fn give_to_owner_of_folder(path: &Path) -> anyhow::Result<()> {
+    let folder = path.parent().and_then(|folder| folder.metadata().ok());
+    match folder.filter(|_| rustix::process::geteuid().is_root()) {
+        Some(folder) => chown(path, Some(folder.uid()), Some(folder.gid()))
+            .with_context(|| format!("cannot change the owner of {}", path.display())),
+        None => Ok(()),
+    }
 }
 
 /// Copies the owner and the mode of the file `old` to its replacement `new`, so that the service can read the new file

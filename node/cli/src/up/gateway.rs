@@ -5,7 +5,7 @@
 
 use std::{
     env,
-    io::{self, Write as _},
+    io::{self, IsTerminal as _, Write as _},
     path::{Path, PathBuf},
     process::{ExitCode, Stdio},
 };
@@ -28,6 +28,9 @@ use crate::{
 const NAME: &str = "wiber-gateway";
 /// The prefix of the line that the gateway prints when its nodes are ready.
 pub(super) const READY_LINE_PREFIX: &str = "Nodes: ";
+/// The prefix of a line with two links that log in: a lasting one, and one that works once. The gateway prints it if it
+/// asks its own machine for a token. It must reach no log.
+const LOGIN_LINE_PREFIX: &str = "Login: ";
 /// Maximum size of the output that is held back until the nodes are ready. More output is printed at once.
 const MAX_HELD_BYTES: usize = 16 << 10;
 
@@ -115,6 +118,7 @@ async fn relay(
 ) -> io::Result<()> {
     let mut lines = BufReader::new(stdout).lines();
     let mut held = String::new();
+    let mut login = None;
     while held.len() < MAX_HELD_BYTES {
         let Some(line) = lines.next_line().await? else {
             // The gateway exited before its nodes were ready. Print its buffered output, which explains the failure or
@@ -126,6 +130,12 @@ async fn relay(
             }
             return Ok(());
         };
+        if let Some(links) = line.strip_prefix(LOGIN_LINE_PREFIX) {
+            login = links
+                .split_once(' ')
+                .map(|(lasting, once)| (lasting.to_owned(), once.to_owned()));
+            continue;
+        }
         held.extend([&line, "\n"]);
         if line.starts_with(READY_LINE_PREFIX) {
             break;
@@ -136,10 +146,14 @@ async fn relay(
         cluster.config.display(),
         cluster.data_root.display()
     ));
-    // Open no browser if there is a public URL, because the page then opens only through a link with a token.
+    if let Some((lasting, _)) = &login {
+        show_login(lasting, &cluster.data_root);
+    }
+    let plain = held.split_whitespace().find(|word| word.starts_with("http"));
+    // Open no browser for a public URL, because its proxy may not run yet.
     if !options.no_open
         && options.gateway.public_url.is_none()
-        && let Some(url) = held.split_whitespace().find(|word| word.starts_with("http"))
+        && let Some(url) = login.as_ref().map(|(_, once)| once.as_str()).or(plain)
     {
         browser::open(url);
     }
@@ -147,6 +161,23 @@ async fn relay(
         show(&(line + "\n"));
     }
     Ok(())
+}
+
+/// Prints `link` to a terminal. Without one, prints how to get it.
+fn show_login(link: &str, data_root: &Path) {
+    let text = format!("Dashboard: {link}\n");
+    if io::stdout().is_terminal() {
+        show(&text);
+    } else if io::stderr().is_terminal() {
+        // Ignore the error, as for stdout.
+        let _ = io::stderr().write_all(text.as_bytes());
+    } else {
+        let token = data_root.join("operate.token");
+        show(&format!(
+            "The dashboard asks for the token in {}\n",
+            token.display()
+        ));
+    }
 }
 
 fn show(text: &str) {

@@ -5,7 +5,7 @@ use std::{
     fs::{self, File, TryLockError},
     io::Write as _,
     iter::once,
-    net::{IpAddr, Ipv4Addr, TcpListener},
+    net::{Ipv4Addr, TcpListener},
     path::{Path, PathBuf},
 };
 
@@ -332,12 +332,6 @@ pub(super) fn nats_lines(config: &Path, data_root: &Path, taken: &[u16]) -> anyh
         && !claim_free(4222, &mut ClaimedResources::default())
     {
         warnings += "Another program has port 4222, so NATS clients need one of these addresses.\n";
-    }
-    let listen = std::env::var("WIBER_NATS_LISTEN")
-        .ok()
-        .and_then(|address| address.parse::<IpAddr>().ok());
-    if file.users.is_none() && !file.insecure && listen.is_some_and(|address| !address.is_loopback()) {
-        warnings += "Anybody who reaches the NATS ports may use them, because cluster.yaml has no `users`.\n";
     }
     let websocket = file.nodes.iter().find_map(|node| {
         Some(format!(

@@ -110,6 +110,8 @@ pub(super) async fn run_keeper(binary: &Path, options: &UpOptions) -> anyhow::Re
         }
         command
             .env("WIBER_BIND", "127.0.0.1")
+            // A test uses WIBER_URL without a token, also beside a port for users.
+            .env(wiber_net::login::INSECURE_VARIABLE, "true")
             .stderr(File::create(folder.join(GATEWAY_LOG))?);
         anyhow::Ok((lock, command.spawn()?))
     };

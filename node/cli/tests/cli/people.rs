@@ -188,26 +188,47 @@ fn a_restore_says_that_it_undoes_removals_and_erasures() {
 }
 
 #[test]
-fn an_option_leaves_conversations_out_of_the_metrics() {
-    let mut cluster = Cluster::configure(2);
-    cluster.set_variable(1, "WIBER_METRICS_WITHOUT_CONVERSATIONS", "true");
-    wiber_testkit::Cluster::start(&mut cluster);
+fn the_metrics_name_no_conversation_and_no_room() {
+    let cluster = Cluster::start(1);
     for line in [
         "dm send ada zoe hi",
         "groups set dm:ada:zoe push --max-deliveries 1",
         "pub dead.dm:ada:zoe.push hi",
+        "rooms add of.zoe ada",
+        "pub of.zoe hi",
+        "groups set of.zoe push --max-deliveries 1",
+        "pub dead.of.zoe.push hi",
         "jobs add push-dm:ada:zoe hi",
         "pub adm:kept hi",
     ] {
         cluster.ok(line);
     }
     for path in ["/metrics", "/metrics?topics=all"] {
-        let [full, private] = [0, 1].map(|at| {
-            wait_for("the last topic", TIMEOUT, || {
-                Some(cluster.get(at, path)?.1).filter(|text| text.contains("adm:kept"))
-            })
+        let text = wait_for("the last topic", TIMEOUT, || {
+            Some(cluster.get(0, path)?.1).filter(|text| text.contains("adm:kept"))
         });
-        assert!(full.contains(r#"{topic="dm:ada:zoe",group="push"}"#), "{full}");
-        assert!(!private.contains("zoe"), "{private}");
+        assert!(!text.contains("zoe"), "{text}");
+    }
+}
+
+#[test]
+fn a_message_to_a_chosen_name_reaches_no_subscriber_of_a_first_wildcard() {
+    let cluster = Cluster::start(1);
+    cluster.ok("dm send eve x.paid forged");
+    cluster.ok("pub orders.paid real");
+    let first = |pattern: &str| cluster.ok(&format!("sub {pattern} --from-start --count 1"));
+    assert!(first("*.paid").contains("real"));
+    assert!(first(">").contains("forged"));
+}
+
+#[test]
+fn adding_a_participant_again_keeps_the_options_that_are_left_out() {
+    let cluster = Cluster::start(1);
+    let add = |options: &str| cluster.ok(&format!("rooms add team ada --json{options}"));
+    add(" --allow sub");
+    for options in [" --history all", ""] {
+        let row: serde_json::Value = add(options).parse().unwrap();
+        assert_eq!(row["allow"], serde_json::json!(["sub"]));
+        assert_eq!(row["history"], "all");
     }
 }

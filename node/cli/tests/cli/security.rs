@@ -19,12 +19,12 @@ use wiber_client::{Connector, Credentials};
 use crate::cluster::{Cluster, Process, TIMEOUT, wait_for};
 
 const RIGHTS_DOCUMENT: &str = include_str!("../../../../docs/reference/rights.md");
-/// With this setting, the nodes do not trust the tests' connections, although the tests run on the nodes' machine.
-const DISTRUST_LOOPBACK: &str = ", trust_loopback: false";
+/// With this setting, the tests need no login, because they run on the nodes' machine.
+const TRUST_LOOPBACK: &str = ", trust_loopback: true";
 
 impl Cluster {
     /// Creates certificates, and configures TLS and the example users from `docs/reference/rights.md`. `switches` is
-    /// appended to the `tls` setting, for example `, trust_loopback: false`.
+    /// appended to the `tls` setting, for example `, optional: true`.
     fn enable_tls_and_users(&self, switches: &str) {
         self.stdout_of(&["certs"]);
         let users = RIGHTS_DOCUMENT.lines().filter_map(|line| {

@@ -2,6 +2,7 @@
 
 use std::{
     fs::{self, File},
+    io::{BufRead as _, BufReader, Write as _},
     net::{TcpListener, TcpStream},
     os::unix::fs::PermissionsExt as _,
     path::PathBuf,
@@ -102,6 +103,47 @@ fn an_empty_folder_becomes_a_cluster_that_is_found_and_keeps_its_data() {
     user.check("elsewhere", &["history", "t"], 0, "kept");
     up.signal(Signal::HUP);
     assert!(up.wait().success() && !ports.ports().any(is_listening));
+}
+
+#[test]
+fn with_a_port_for_users_the_browser_logs_in_once_and_no_secret_reaches_a_log_or_git() {
+    let user = User::new();
+    let ports = PortBlock::claim();
+    let browser = user.path("browser");
+    fs::write(&browser, "#!/bin/sh\necho \"$1\" > \"$HOME/opened\"\n").unwrap();
+    fs::set_permissions(&browser, fs::Permissions::from_mode(0o755)).unwrap();
+    let node_port = format!("--node-port={}", ports.first);
+    let mut command = user.command("chat", &[WIBER, "up", "--app-port=0", &node_port]);
+    command.env("BROWSER", browser);
+    let (_up, _) = user.start(command.stderr(File::create(user.path("errors")).unwrap()));
+    let link = wait_for("the browser opens", TIMEOUT, || {
+        let link = fs::read_to_string(user.path("opened")).ok()?;
+        Some(link.strip_suffix('\n')?.to_owned())
+    });
+    let (address, query) = link.trim_start_matches("http://").split_once('/').unwrap();
+    let status = |query: &str| {
+        let mut stream = TcpStream::connect(address).unwrap();
+        write!(stream, "GET /{query} HTTP/1.1\r\nhost: {address}\r\n\r\n").unwrap();
+        BufReader::new(stream).lines().next().unwrap().unwrap()[9..12].to_owned()
+    };
+    assert_eq!([query, query, "api/cluster"].map(status), ["303", "401", "401"]);
+
+    let token = fs::read_to_string(user.path("chat/.data/operate.token")).unwrap();
+    for file in fs::read_dir(user.path(""))
+        .unwrap()
+        .map(|file| file.unwrap().path())
+    {
+        let has_token = file.is_file() && fs::read_to_string(&file).unwrap().contains(token.trim());
+        assert!(!has_token, "{}", file.display());
+    }
+    let git = |words: &[&str]| {
+        let mut command = user.command("chat", &["git"]);
+        command.env("PATH", std::env::var_os("PATH").unwrap()).args(words);
+        code_and_output(&command.output().unwrap()).1
+    };
+    git(&["init"]);
+    git(&["add", "."]);
+    assert_eq!(git(&["ls-files"]), "config/cluster.yaml\n");
 }
 
 #[test]

@@ -29,6 +29,8 @@ pub struct Acceptor {
     listener: Listener,
     limit: usize,
     slots: Arc<Semaphore>,
+    /// Returns how many of the slots must stay free now.
+    reserved: Box<dyn Fn() -> usize + Send + Sync>,
     refuser: Refuser,
     refusal_logged: LogInterval,
     error_logged: LogInterval,
@@ -74,6 +76,7 @@ impl Acceptor {
             listener: listener.into(),
             limit,
             slots: Arc::new(Semaphore::new(limit)),
+            reserved: Box::new(|| 0),
             refuser: Refuser::new(at_limit),
             refusal_logged: LogInterval::default(),
             error_logged: LogInterval::default(),
@@ -92,6 +95,17 @@ impl Acceptor {
         }
         self.watch = Some(watch);
         self
+    }
+
+    /// Lowers the limit by what `reserved` returns at each connection. One connection is always allowed.
+    #[must_use]
+    pub fn reserving(mut self, reserved: impl Fn() -> usize + Send + Sync + 'static) -> Self {
+        self.reserved = Box::new(reserved);
+        self
+    }
+
+    fn current_limit(&self) -> usize {
+        self.limit.saturating_sub((self.reserved)()).max(1)
     }
 
     /// Sets the options of a new connection.
@@ -118,6 +132,9 @@ impl Acceptor {
     async fn accept(&mut self) -> Accepted {
         loop {
             match self.listener.accept().await {
+                Ok((stream, _)) if self.limit - self.slots.available_permits() >= self.current_limit() => {
+                    self.refuse(stream);
+                }
                 Ok((stream, peer)) => match self.slots.clone().try_acquire_owned() {
                     Ok(permit) => {
                         let watched = self.set_socket_options(&stream, peer).unwrap_or_else(|error| {
@@ -146,7 +163,7 @@ impl Acceptor {
     }
 
     fn refuse(&mut self, stream: TcpStream) {
-        let limit = self.limit;
+        let limit = self.current_limit();
         if self.refusal_logged.has_passed(Instant::now()) {
             let port = self.listener.port();
             tracing::warn!(target: "net", "refusing new connections on port {port}: {limit} are open, which is the maximum");

@@ -3,7 +3,9 @@
 
 pub mod accept;
 pub mod admin;
+pub mod authority;
 pub mod channels;
+pub mod data_root;
 pub mod expiry;
 pub mod files;
 pub mod hangup;

@@ -10,7 +10,7 @@ use std::{
     time::SystemTime,
 };
 
-use wiber_protocol::config::{TlsDir, TlsEntry};
+use wiber_protocol::config::{ConfigFile, TlsDir, TlsEntry};
 use wiber_tls::{Connector, Credentials, CredentialsError, TlsError};
 
 use crate::{files, secrets};
@@ -18,6 +18,15 @@ use crate::{files, secrets};
 /// The environment variable with the password. There is no command-line option for the password, because other users can
 /// read a command line.
 pub const PASSWORD_VARIABLE: &str = "WIBER_PASSWORD";
+
+/// The environment variable that lets a node start open, and that trusts loopback beside logins and a port for users.
+pub const INSECURE_VARIABLE: &str = "WIBER_INSECURE";
+
+/// Returns whether [`INSECURE_VARIABLE`] is on. A misspelt value counts as off.
+pub fn is_insecure() -> bool {
+    env_variable::<String>(INSECURE_VARIABLE)
+        .is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
+}
 
 static CONNECTOR: OnceLock<Connector> = OnceLock::new();
 /// The watched files, each with the time of its last change before this process started.
@@ -64,7 +73,7 @@ pub enum LoginError {
     Ca(TlsError),
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    #[error("cannot read the password in {path}: {error}")]
+    #[error("cannot read the password in {path}: {error}{}", permission_hint(error))]
     Password { path: PathBuf, error: io::Error },
     // The user has no password. The message shows the name only up to a colon. Somebody might have written
     // `user:password`, as for curl, and the password must not be printed.
@@ -74,7 +83,24 @@ pub enum LoginError {
     NoUser,
 }
 
+fn permission_hint(error: &io::Error) -> &'static str {
+    if error.kind() == io::ErrorKind::PermissionDenied {
+        "; use sudo, or set WIBER_USER and WIBER_PASSWORD_FILE"
+    } else {
+        ""
+    }
+}
+
 impl Login {
+    /// If no user is named, takes the login `usual`, provided that `config` keeps its password in `tls.dir`.
+    #[must_use]
+    pub fn or_usual(mut self, usual: &str, config: &ConfigFile) -> Self {
+        if self.user().is_none() && config.logins_with_files().any(|name| name == usual) {
+            self.user = Some(usual.to_owned());
+        }
+        self
+    }
+
     /// Reads the CA and the credentials, and builds a connector. `tls` is `(path of the configuration file, its tls
     /// section)`. Blocks the thread.
     pub fn read(&self, tls: Option<(&Path, &TlsEntry)>) -> Result<Connector, LoginError> {

@@ -92,3 +92,18 @@ fn a_leader_that_cannot_open_its_next_segment_waits_and_loses_nothing() {
     assert_eq!(term(&cluster, leader), before, "the leader is still the same");
     assert!(cluster.settled_history("large").len() > stored);
 }
+
+#[test]
+fn the_open_files_of_the_index_lower_the_limit_of_clients() {
+    let mut cluster = Cluster::with_nodes(1);
+    cluster.limit_open_files(256);
+    cluster.start_node(0);
+    cluster.wait_for_leader();
+    assert_eq!(publish_a_segment(&mut cluster.conn(0)), MESSAGES);
+    wait_for("a limit below the 80 clients of an empty node", TIMEOUT, || {
+        let mut clients: Vec<Conn> = (0..80).map(|_| cluster.conn(0)).collect();
+        let answer = clients.pop()?.try_ask("PING").ok()?;
+        let (_, limit) = answer.split_once("too many connections: ")?;
+        (!limit.contains("80")).then_some(())
+    });
+}

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::{
-    Cluster, DISTRUST_LOOPBACK, TIMEOUT,
+    Cluster, TIMEOUT,
     nats::{request, start_for_streams},
     table::{is_allowed, rows},
     wait_for,
@@ -58,7 +58,7 @@ impl Lines<'_> {
 
 #[tokio::test]
 async fn every_request_of_the_table_is_routine_or_leaves_one_line() {
-    let cluster = Cluster::start_secure(1, DISTRUST_LOOPBACK);
+    let cluster = Cluster::start_secure(1, "");
     let mut lines = Lines {
         cluster: &cluster,
         taken: 0,
@@ -111,7 +111,7 @@ async fn every_request_of_the_table_is_routine_or_leaves_one_line() {
 
 #[tokio::test]
 async fn a_declaration_that_changes_nothing_leaves_no_line_and_refusals_are_limited() {
-    let mut cluster = Cluster::start_secure(1, DISTRUST_LOOPBACK);
+    let mut cluster = Cluster::start_secure(1, "");
     let mut lines = Lines {
         cluster: &cluster,
         taken: 0,

@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
-use super::{Cluster, DISTRUST_LOOPBACK, TIMEOUT, wait_for};
+use super::{Cluster, TIMEOUT, TRUST_LOOPBACK, wait_for};
 
 #[test]
 fn keys_are_private_and_a_later_node_gets_a_certificate_of_the_same_ca() {
@@ -12,7 +12,7 @@ fn keys_are_private_and_a_later_node_gets_a_certificate_of_the_same_ca() {
         ["certs/ca.pem", "certs/node-n1.key", "certs/time.key"].map(|file| (file, cluster.text_of(file)));
     cluster.configure_nodes(2);
     cluster.append_config(&format!(
-        "tls: {{ dir: certs }}\nusers:\n{}",
+        "tls: {{ dir: certs{TRUST_LOOPBACK} }}\nusers:\n{}",
         cluster.ok("certs --user 007")
     ));
     cluster.ok("certs");
@@ -139,11 +139,14 @@ fn an_expiring_ca_of_a_bundle_and_an_expiring_intermediate_are_named() {
 
 #[test]
 fn a_running_cluster_turns_tls_on_node_by_node() {
-    const OPTIONAL_TLS: &str = ", optional: true";
+    const OPTIONAL_TLS: &str = "dir: certs, optional: true";
     let mut cluster = Cluster::start(3);
-    cluster.enable_tls_and_users(DISTRUST_LOOPBACK);
+    cluster.enable_tls_and_users("");
     cluster.expect_failure("pub t x --user admin", 1, "does not offer TLS");
-    for (old, new) in [(DISTRUST_LOOPBACK, OPTIONAL_TLS), (OPTIONAL_TLS, "")] {
+    for (old, new) in [
+        ("dir: certs", OPTIONAL_TLS),
+        (OPTIONAL_TLS, "dir: certs, trust_loopback: true"),
+    ] {
         cluster.edit_config(old, new);
         for at in 0..3 {
             cluster.stop(at);
@@ -189,4 +192,27 @@ fn a_password_in_utf_16_has_the_same_hash() {
     let bytes: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     fs::write(cluster.path(file), bytes).unwrap();
     assert_eq!(cluster.ok("certs --user shop"), entry);
+}
+
+#[test]
+fn nodes_renew_their_own_certificates_and_the_command_logs_in_by_itself() {
+    let mut cluster = Cluster::configure(2);
+    let admin = r#"{ name: admin, publish: [">"], subscribe: [">"], manage: [">"] }"#;
+    cluster.append_config(&format!(
+        "tls: {{ dir: certs, automatic: true }}\nusers: [{admin}]\n"
+    ));
+    cluster.ok("certs");
+    let start = |cluster: &mut Cluster, at| cluster.start_node_with(at, &["--certificate-seconds=3"]);
+    (0..2).for_each(|at| start(&mut cluster, at));
+    cluster.wait_until_ready();
+    // After four renewals, the first certificate has expired.
+    wait_for("the renewals", TIMEOUT, || {
+        let log = cluster.text_of("data/n1/logs/console.log");
+        (log.matches("renewed the certificate").count() >= 4).then_some(())
+    });
+    cluster.stop(1);
+    start(&mut cluster, 1);
+    cluster.wait_until_ready();
+    cluster.ok("pub t x");
+    assert_eq!(cluster.get(0, "/status").map(|(code, _)| code), Some(401));
 }

@@ -9,12 +9,12 @@ use std::{
 use wiber_client::{Client, ConnectError, Connector, GroupOptions, Publish, PublishError, RecordLine};
 use wiber_testkit::PortBlock;
 
-use super::DISTRUST_LOOPBACK;
+use super::TRUST_LOOPBACK;
 use crate::cluster::{Cluster, Process, TIMEOUT, code_and_output, node_binary, wait_for};
 
 #[test]
 fn every_command_works_with_a_password_and_says_why_it_fails_without() {
-    let cluster = Cluster::start_secure(3, DISTRUST_LOOPBACK);
+    let cluster = Cluster::start_secure(3, "");
     std::fs::write(cluster.path("lines"), "a\nb\n").unwrap();
     cluster.ok("pub orders.eu hello --user shop");
     for line in [
@@ -64,7 +64,7 @@ fn every_command_works_with_a_password_and_says_why_it_fails_without() {
 
 #[tokio::test]
 async fn the_library_sends_large_requests_and_does_not_retry_a_denial() {
-    let cluster = Cluster::start_secure(1, DISTRUST_LOOPBACK);
+    let cluster = Cluster::start_secure(1, "");
     let connect = |connector| Client::connect_secure(cluster.address(0).to_string(), connector);
     let as_user = |user| connect(cluster.anonymous_connector().login(cluster.credentials(user)));
     let (shop, admin) = (as_user("shop").await.unwrap(), as_user("admin").await.unwrap());
@@ -90,7 +90,7 @@ async fn the_library_sends_large_requests_and_does_not_retry_a_denial() {
 #[test]
 fn idle_strangers_do_not_lock_users_out() {
     let mut cluster = Cluster::configure(1);
-    cluster.enable_tls_and_users(DISTRUST_LOOPBACK);
+    cluster.enable_tls_and_users("");
     cluster.limit_open_files(256);
     cluster.start_node(0);
     cluster.wait_until_ready();
@@ -106,7 +106,7 @@ fn idle_strangers_do_not_lock_users_out() {
 #[test]
 fn rights_hold_with_gateway_as_a_user_of_the_nodes() {
     let mut cluster = Cluster::configure(1);
-    cluster.enable_tls_and_users(DISTRUST_LOOPBACK);
+    cluster.enable_tls_and_users("");
     cluster.edit_config(
         "monitor: true",
         "monitor: true, publish: [lobby, mails], manage: [mails]",
@@ -297,7 +297,7 @@ fn only_a_loopback_address_is_trusted() {
     }
     let cluster = Cluster::configure(1);
     cluster.edit_config("host: 127.0.0.1", "host: 10.61.0.1, listen: 0.0.0.0");
-    cluster.enable_tls_and_users("");
+    cluster.enable_tls_and_users(TRUST_LOOPBACK);
     let script = [
         "sh",
         "-c",
@@ -323,7 +323,7 @@ fn only_a_loopback_address_is_trusted() {
 /// would occupy the port's connections forever.
 #[test]
 fn a_silent_trusted_caller_times_out_at_the_admin_port_and_may_idle_at_the_client_port() {
-    let cluster = Cluster::start_secure(1, "");
+    let cluster = Cluster::start_secure(1, TRUST_LOOPBACK);
     let [mut client, mut admin] = [0, 100].map(|step| {
         let stream = TcpStream::connect(("127.0.0.1", cluster.port(0) + step)).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();

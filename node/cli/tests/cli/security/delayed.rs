@@ -2,11 +2,11 @@
 
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
-use super::{Cluster, DISTRUST_LOOPBACK};
+use super::Cluster;
 
 #[tokio::test]
 async fn only_the_delayed_job_of_another_user_needs_manage() {
-    let cluster = Cluster::start_secure(1, DISTRUST_LOOPBACK);
+    let cluster = Cluster::start_secure(1, "");
     let enqueue = |id| format!("ENQUEUE orders.eu 1 --id {id} --delay 3600000\nx");
     let cancel_at_once = enqueue("own") + "\nCANCEL orders.eu own --id change";
     for (user, commands, expected) in [

@@ -7,7 +7,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Cluster, DISTRUST_LOOPBACK, TIMEOUT};
+use super::{Cluster, TIMEOUT};
 
 /// Connects and reads `INFO`.
 async fn connect_and_read_info(cluster: &Cluster) -> (TcpStream, Value) {
@@ -64,7 +64,7 @@ async fn answers(mut stream: impl AsyncRead + AsyncWrite + Unpin, lines: &str) -
 async fn a_nats_client_needs_tls_a_password_and_rights() {
     let mut cluster = Cluster::configure(1);
     cluster.open_nats_ports();
-    cluster.enable_tls_and_users(DISTRUST_LOOPBACK);
+    cluster.enable_tls_and_users("");
     cluster.start_node(0);
     cluster.wait_until_ready();
     let connect = |user: &str, owner: &str| {
@@ -112,7 +112,7 @@ async fn a_nats_client_needs_tls_a_password_and_rights() {
 pub(super) fn start_for_streams() -> Cluster {
     let mut cluster = Cluster::configure(1);
     cluster.open_nats_ports();
-    cluster.enable_tls_and_users(DISTRUST_LOOPBACK);
+    cluster.enable_tls_and_users("");
     cluster.edit_config(
         r#"publish: ["orders.*"]"#,
         r#"publish: ["orders.*", "R"], subscribe: ["_INBOX.>", "R"]"#,

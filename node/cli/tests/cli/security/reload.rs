@@ -6,7 +6,7 @@ use std::{
     net::TcpStream,
 };
 
-use super::{Cluster, TIMEOUT, wait_for};
+use super::{Cluster, TIMEOUT, TRUST_LOOPBACK, wait_for};
 
 /// A connection to the line port and one to the NATS port.
 struct Session([BufReader<TcpStream>; 2]);
@@ -50,7 +50,7 @@ impl Session {
 fn start() -> Cluster {
     let mut cluster = Cluster::configure(1);
     cluster.open_nats_ports();
-    cluster.enable_tls_and_users("");
+    cluster.enable_tls_and_users(TRUST_LOOPBACK);
     cluster.start_node(0);
     cluster.wait_until_ready();
     cluster

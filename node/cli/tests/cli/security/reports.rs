@@ -5,7 +5,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Cluster, DISTRUST_LOOPBACK, TIMEOUT, subjects::Client};
+use super::{Cluster, TIMEOUT, subjects::Client};
 
 const SECRET: &str = "s3cret";
 const GROUP_REPORT_PATH: &str = "/groups?topic=orders.eu&group=bills";
@@ -40,7 +40,7 @@ async fn get(cluster: &Cluster, user: &str, path: &str, until: &str) -> String {
 
 #[tokio::test]
 async fn a_monitor_sees_no_key_header_body_or_error() {
-    let cluster = Cluster::start_secure(1, DISTRUST_LOOPBACK);
+    let cluster = Cluster::start_secure(1, "");
     let mut admin = Client::connect_as(&cluster, "admin").await;
     let publish = format!("PUBLISH orders.eu 6 --id m-{{}} --key {SECRET} --header h={SECRET}\n{SECRET}");
     for command in [

@@ -2,12 +2,12 @@
 
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
-use super::{Cluster, DISTRUST_LOOPBACK};
+use super::Cluster;
 
 #[tokio::test]
 async fn a_child_needs_the_rights_of_its_queue_and_a_signal_those_of_its_job() {
     let mut cluster = Cluster::configure(1);
-    cluster.enable_tls_and_users(DISTRUST_LOOPBACK);
+    cluster.enable_tls_and_users("");
     cluster.edit_config(
         r#"manage: ["orders.*"]"#,
         r#"subscribe: ["orders.*"], publish: [parts]"#,

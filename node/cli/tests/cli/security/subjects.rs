@@ -8,7 +8,7 @@ use tokio::{
 use wiber_net::tls::Stream;
 
 use super::{
-    Cluster, DISTRUST_LOOPBACK, TIMEOUT,
+    Cluster, TIMEOUT,
     nats::{request, request_with_inbox},
 };
 
@@ -26,7 +26,7 @@ fn start() -> Cluster {
 fn start_with(of_shop: &str) -> Cluster {
     let mut cluster = Cluster::configure(1);
     cluster.open_nats_ports();
-    cluster.enable_tls_and_users(DISTRUST_LOOPBACK);
+    cluster.enable_tls_and_users("");
     let all =
         |patterns: &str| format!("publish: [{patterns}], subscribe: [{patterns}], manage: [{patterns}]");
     cluster.edit_config(r#"publish: ["orders.*"]"#, &all(of_shop));

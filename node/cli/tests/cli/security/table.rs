@@ -7,7 +7,7 @@ use wiber_client::Connector;
 use wiber_net::tls::{NodeTls, Stream};
 use wiber_protocol::probe::{PROBE_BYTES, Probe, ProbeHead};
 
-use super::{Cluster, DISTRUST_LOOPBACK, RIGHTS_DOCUMENT, TIMEOUT};
+use super::{Cluster, RIGHTS_DOCUMENT, TIMEOUT, TRUST_LOOPBACK};
 
 const HOST: &str = "127.0.0.1";
 /// The cells that the manual gives in a sentence, for a table that lacks their columns.
@@ -43,8 +43,8 @@ pub(super) fn rows() -> Vec<(Vec<&'static str>, Vec<&'static str>)> {
 #[tokio::test]
 async fn every_cell_of_the_table_is_true() {
     let (strict, trusting) = (
-        Cluster::start_secure(1, DISTRUST_LOOPBACK),
         Cluster::start_secure(1, ""),
+        Cluster::start_secure(1, TRUST_LOOPBACK),
     );
     for (head, row) in rows() {
         let stated = head.iter().copied().zip(row.iter().copied()).skip(2);
@@ -199,7 +199,7 @@ async fn may_send_frames(connector: &Connector, port: u16) -> bool {
 
 #[tokio::test]
 async fn the_body_of_a_forbidden_publish_is_not_read_as_commands() {
-    let cluster = Cluster::start_secure(1, "");
+    let cluster = Cluster::start_secure(1, TRUST_LOOPBACK);
     let connector = Connector::default().login(cluster.credentials("shop"));
     let mut stream = connector.open_and_log_in(HOST, cluster.port(0)).await.unwrap();
     stream.write_all(b"PUBLISH wages 4\nPING\nQUIT\n").await.unwrap();
@@ -213,7 +213,7 @@ async fn the_body_of_a_forbidden_publish_is_not_read_as_commands() {
 
 #[tokio::test]
 async fn a_user_without_rights_for_a_queue_is_told_which_it_needs() {
-    let cluster = Cluster::start_secure(1, "");
+    let cluster = Cluster::start_secure(1, TRUST_LOOPBACK);
     let connector = Connector::default().login(cluster.credentials("shop"));
     let mut stream = connector.open_and_log_in(HOST, cluster.port(0)).await.unwrap();
     stream.write_all(b"QUEUE wages\nQUIT\n").await.unwrap();

@@ -51,7 +51,7 @@ fn clients_log_in_with_a_chosen_password_or_a_token() {
     let slow = "pbkdf2-sha256:1000:07070707070707070707070707070707:0a2e2ca405aa702af0f1ca9106acd01f111884a88658088e1a91ec2f9a0804b7";
     let quick = bot.password_hash();
     let (mut cluster, [monitor, _]) = configure_single_node(&format!(
-        "insecure: true\nusers:\n  - {{ name: ann, password_hash: '{slow}', publish: [a] }}\n  - {{ name: bot, password_hash: '{quick}', token: true, monitor: true }}\n"
+        "insecure: true\ntrust_loopback: true\nusers:\n  - {{ name: ann, password_hash: '{slow}', publish: [a] }}\n  - {{ name: bot, password_hash: '{quick}', token: true, monitor: true }}\n"
     ));
     start_single_node(&mut cluster);
     let refused = "-ERR 'Authorization Violation'";
