@@ -44,7 +44,9 @@ export class Rig {
   spawn(name: string, program: string, args: string[]): void {
     if (this.#isDisposed) throw new Error('the test has ended');
     const log = openSync(this.path(`${name}.log`), 'a');
-    this.#processes.set(name, spawn(program, args, { cwd: this.cluster.folder, stdio: ['ignore', log, log] }));
+    // The tests act as the backend without a token.
+    const env = { ...process.env, WIBER_INSECURE: 'true' };
+    this.#processes.set(name, spawn(program, args, { cwd: this.cluster.folder, env, stdio: ['ignore', log, log] }));
     closeSync(log);
   }
 

@@ -141,7 +141,7 @@ test('two people talk through two gateways, until one of them is removed', { tag
   await expect(subtitle).toHaveText('Here now');
   await expect(ada.page.locator('#messages small')).toContainText('Read');
 
-  await fetch(`${cluster.url}/cluster/node/${(await leaderOf(cluster.ports.nodes)).id}/kill`, { method: 'POST' });
+  await example.post(`/cluster/node/${(await leaderOf(cluster.ports.nodes)).id}/kill`);
   await bob.write(lines[1]);
   await expect(ada.messages).toHaveCount(2);
   await expect(async () => {
@@ -176,7 +176,7 @@ test('two people talk through two gateways, until one of them is removed', { tag
 test('a message without an answer is stored once, the page lists once for each connection, and the dashboard counts users and refusals', { tag: '@more' }, async ({ example, page, context }) => {
   const [{ cluster }, ada] = [example, new Tab(page)];
   const messages = Array.from({ length: 55 }, (_, number) => ({ topic: 'dm:ada:bob', text: `bob: ${number}` }));
-  await fetch(`${cluster.url}/api/batch`, { method: 'POST', body: JSON.stringify({ messages }) });
+  await example.post('/api/batch', JSON.stringify({ messages }));
   const json = { token: await example.run('wiber', 'token', 'ada') };
   await page.route('**/token?*', (route) => route.fulfill({ json }));
   const sends: string[] = [];
@@ -207,9 +207,9 @@ test('a message without an answer is stored once, the page lists once for each c
 
   const dashboard = await context.newPage();
   const card = dashboard.locator('.app-users');
-  await dashboard.goto(`${cluster.url}/clients`);
+  await dashboard.goto(`${cluster.url}/clients?token=${cluster.token('look')}`);
   await expect(card).toContainText('1 user is connected, with 1 socket and 2 subscriptions.');
-  await fetch(`${cluster.url}/api/users/remove`, { method: 'POST', body: '{"user":"ada"}' });
+  await example.post('/api/users/remove', '{"user":"ada"}');
   await expect(page.locator('#connection')).toContainText('Disconnected');
   await page.reload();
   await expect(page.locator('#connection')).toContainText('Disconnected');
@@ -322,7 +322,7 @@ test('people rename, edit, mute and report, the filter refuses a word, and draft
   await expect(bob.page).toHaveTitle('Chat');
 
   const messages = Array.from({ length: 120 }, (_, number) => ({ topic: 'dm:ada:bob', text: `ada: line ${number}` }));
-  await fetch(`${example.cluster.url}/api/batch`, { method: 'POST', body: JSON.stringify({ messages }) });
+  await example.post('/api/batch', JSON.stringify({ messages }));
   await expect(bob.page).toHaveTitle('(120) Chat');
   await bob.open('ada');
   await expect(bob.messages.last()).toBeInViewport();
@@ -425,7 +425,7 @@ test('two people chat through nginx with TLS, while a third floods the port and 
     await Promise.all(people.map(async ([name, tab]) => {
       for (const line of lines(name)) {
         await tab.write(line);
-        if (line === 'ada 3') expect((await fetch(`${cluster.url}/cluster/node/${leader.id}/kill`, { method: 'POST' })).ok).toBe(true);
+        if (line === 'ada 3') expect((await example.post(`/cluster/node/${leader.id}/kill`)).ok).toBe(true);
       }
     }));
     for (const [name, tab] of people) {

@@ -30,6 +30,7 @@ const test = base.extend<{ chat: Chat }>({
     await use({
       async serve(...options) {
         await cluster.stopGateway('SIGKILL');
+        cluster.environment.WIBER_INSECURE = 'true';
         await cluster.startGateway(['--app-port', `${port}`, '--app-secret-file', secretFile, '--app-reports', 'reports', ...options]);
       },
       async connect(user) {

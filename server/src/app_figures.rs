@@ -35,6 +35,8 @@ pub(crate) enum Cause {
     Slow,
     /// The backend has refused a record.
     Check,
+    /// The same, with an answer that is not JSON.
+    CheckPage,
     CheckFailed,
     Unavailable,
 }
@@ -59,6 +61,7 @@ const LABELS: [&str; Cause::Unavailable as usize + 1] = [
     "memory",
     "slow",
     "check",
+    "check_not_json",
     "check_failed",
     "unavailable",
 ];

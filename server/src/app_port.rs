@@ -106,9 +106,19 @@ pub(crate) struct AppPortOptions {
         requires = "app_port"
     )]
     app_limit: Vec<String>,
-    /// Let only users with the right `hst` recover missed messages. Otherwise every subscriber can read a channel's whole
-    /// past
-    #[arg(long, env = "WIBER_APP_RECOVERY_NEEDS_HISTORY", value_parser = clap::builder::BoolishValueParser::new())]
+    /// Let only users with the right `hst` recover missed messages. With `=false`, every subscriber can read a channel's
+    /// whole past
+    #[arg(
+        long,
+        env = "WIBER_APP_RECOVERY_NEEDS_HISTORY",
+        value_name = "true|false",
+        num_args = 0..=1,
+        action = clap::ArgAction::Set,
+        default_value = "true",
+        default_missing_value = "true",
+        hide_possible_values = true,
+        value_parser = clap::builder::BoolishValueParser::new()
+    )]
     app_recovery_needs_history: bool,
     /// Post each message, edit and reaction of a user to this URL before it is stored. 2xx accepts it, and 403 refuses it
     #[arg(long, env = "WIBER_APP_CHECK", value_name = "URL", value_parser = check::parse_url, requires_all = ["app_port", "app_check_secret_file"])]
@@ -122,6 +132,15 @@ pub(crate) struct AppPortOptions {
         requires = "app_check"
     )]
     app_check_secret_file: Option<PathBuf>,
+    /// Send the requests of --app-check through this HTTP proxy
+    #[arg(
+        long,
+        env = "WIBER_APP_CHECK_PROXY",
+        hide_env_values = true,
+        value_name = "URL",
+        requires = "app_check"
+    )]
+    app_check_proxy: Option<url::Url>,
     /// Let users report messages. Each report becomes a job of this queue, with all versions of the message
     #[arg(long, env = "WIBER_APP_REPORTS", value_name = "QUEUE", value_parser = crate::app_queue::parse_name, requires = "app_port")]
     app_reports: Option<String>,
@@ -178,7 +197,7 @@ impl AppPort {
         let check = options
             .app_check
             .zip(options.app_check_secret_file)
-            .map(|(url, secrets)| Check::new(url, secrets));
+            .map(|(url, secrets)| Check::new(url, options.app_check_proxy, secrets));
         let policy = Policy {
             recovery_needs_history: options.app_recovery_needs_history,
             check: check.transpose().map_err(AppPortError::Check)?,

@@ -8,6 +8,7 @@ use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::{net::TcpListener, sync::oneshot};
 use tokio_util::sync::CancellationToken;
+use wiber_api::role::UserRole;
 use wiber_protocol::config::{ClusterConfig, ConfigError, ConfigFile};
 use wiber_telemetry::log::LogFormat;
 
@@ -40,7 +41,7 @@ pub(crate) struct GatewayOptions {
     /// Configuration file of the cluster
     #[arg(long, value_name = "FILE", default_value = "config/cluster.yaml")]
     config: PathBuf,
-    /// Port to listen on (requests from other machines need a token)
+    /// Port to listen on (requests need a token, unless they are local and the gateway has neither a login nor --app-port)
     #[arg(long, env = "GATEWAY_PORT", default_value_t = 8080)]
     pub(crate) port: u16,
     #[command(flatten)]
@@ -95,7 +96,7 @@ pub(crate) struct LifetimeOptions {
     /// Start the nodes of this machine at once
     #[arg(long, env = "WIBER_START_NODES", value_parser = clap::builder::FalseyValueParser::new())]
     pub start_nodes: bool,
-    /// Shut down when stdin is closed; for `wiber up`
+    /// Shut down when stdin is closed, and print the login links to stdout; for `wiber up`
     #[arg(long, hide = true)]
     pub until_stdin_closes: bool,
 }
@@ -160,7 +161,7 @@ impl Gateway {
             source,
         })?;
         let file = ConfigFile::parse_bytes(&bytes, &path.display().to_string())?;
-        node_login::install(&file, &path)?;
+        let has_login = node_login::install(&file, &path)?;
         let config = with_local_addresses(&file);
         // The nodes get absolute paths, so that the paths do not depend on a node's working directory.
         let absolute = |path: PathBuf| {
@@ -182,12 +183,17 @@ impl Gateway {
             .await
             .map_err(|source| StartError::Listen { port, source })?;
         let app_port = AppPort::bind(options.app_port, &reach).await?;
+        let has_secrets = has_login || app_port.is_some();
+        let trusts_own_machine =
+            reach.public_url.is_none() && (!has_secrets || wiber_net::login::is_insecure());
         let keyring = Arc::new(Keyring::new(launcher.data_root.clone()));
-        let new_login_links = match keyring.load_or_create() {
+        let created = keyring.load_or_create();
+        wiber_net::data_root::keep_out_of_git(&launcher.data_root, None);
+        let new_login_links = match created {
             Ok(created) => reach.login_links(address, &created),
             // Only warn, because clients on this machine need no token. Creating the tokens fails, for example, with a
             // read-only data root.
-            Err(error) if reach.public_url.is_none() => {
+            Err(error) if trusts_own_machine => {
                 tracing::warn!("logins from other machines may fail: {error}");
                 None
             }
@@ -202,6 +208,7 @@ impl Gateway {
                 reach,
                 keyring,
                 own_port: address.port(),
+                trusts_own_machine,
             },
             app_port,
             app_queue: options.app_queue,
@@ -220,6 +227,23 @@ impl Gateway {
     /// Returns the URL of the page for a browser on this machine.
     pub(crate) fn local_url(&self) -> String {
         self.access.reach.local_url(self.address)
+    }
+
+    /// Returns the link that logs this machine's operator in, or `None` if they need none.
+    pub(crate) fn login_link(&self) -> Option<String> {
+        let token = self.access.keyring.token(UserRole::Operate);
+        Some(self.link_with(&token.filter(|_| !self.access.trusts_own_machine)?))
+    }
+
+    /// Returns a link that logs in once, for opening a browser.
+    pub(crate) fn opening_link(&self) -> String {
+        self.link_with(&self.access.keyring.new_opening_code())
+    }
+
+    fn link_with(&self, token: &str) -> String {
+        let public = self.access.reach.public_url.as_ref();
+        let url = public.map_or_else(|| self.local_url(), |public| public.url().to_string());
+        format!("{url}?token={token}")
     }
 
     /// Returns the `Connections` of the gateway's own port and of the port for users. The port for users gets three quarters

@@ -24,17 +24,21 @@ pub(crate) enum NodeLoginError {
 }
 
 /// Reads the CA and the password for the configuration `file` at `path`, and uses them for all connections to nodes.
-pub(crate) fn install(file: &ConfigFile, path: &Path) -> Result<(), NodeLoginError> {
+/// Returns whether the gateway or the cluster has a login.
+pub(crate) fn install(file: &ConfigFile, path: &Path) -> Result<bool, NodeLoginError> {
     let tls = file.tls.as_ref();
-    let connector = Login::default().read(tls.map(|tls| (path, tls)))?;
+    let own = Login::default().or_usual("gateway", file);
+    let connector = own.read(tls.map(|tls| (path, tls)))?;
     let are_local = file.nodes.iter().all(|node| is_loopback(&node.host));
-    let is_trusted = tls.is_none_or(|tls| tls.optional || (tls.trust_loopback && are_local));
-    if file.users.is_some() && connector.user().is_none() && !is_trusted {
+    let is_trusted = tls.is_some_and(|tls| tls.optional)
+        || file.trusts_loopback(login::is_insecure()) && (are_local || tls.is_none());
+    let has_user = connector.user().is_some();
+    if file.users.is_some() && !has_user && !is_trusted {
         return Err(NodeLoginError::NoUser);
     }
     login::install(connector);
-    Login::default().watch_files(tls.map(|tls| (path, tls)), |text| tracing::warn!("{text}"))?;
-    Ok(())
+    own.watch_files(tls.map(|tls| (path, tls)), |text| tracing::warn!("{text}"))?;
+    Ok(has_user || file.users.is_some())
 }
 
 /// Returns once `lockout` has reported a refused login for [`denial::PATIENCE`] without a break. The gateway then ends.

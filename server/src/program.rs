@@ -14,7 +14,6 @@ use wiber_protocol::{
     text::without_logins,
     upkeep::{PIN_VARIABLE, parse_pin},
 };
-use wiber_telemetry::log::LogFormat;
 
 /// The exit code when the gateway cannot start because of invalid arguments, an invalid configuration or a port that is
 /// in use. Nothing on disk has changed.
@@ -68,7 +67,7 @@ pub fn main(commit: &'static str, page: &'static [crate::http::EmbeddedFile]) ->
 }
 
 async fn run(args: GatewayOptions, commit: &'static str) -> anyhow::Result<ExitCode> {
-    let (lifetime_options, logs_json) = (args.lifetime, args.log_format == LogFormat::Json);
+    let lifetime_options = args.lifetime;
     let lifetime = Lifetime::new()?;
     let gateway = match Gateway::bind(args, commit).await {
         Ok(gateway) => gateway,
@@ -80,6 +79,9 @@ async fn run(args: GatewayOptions, commit: &'static str) -> anyhow::Result<ExitC
 
     let (url, links) = (gateway.local_url(), gateway.new_login_links.clone());
     let users_url = gateway.app_port.as_ref().map(|port| port.url.clone());
+    let login = gateway.login_link();
+    // `wiber up` reads stdout, and shows these links to nobody but a terminal and a browser.
+    let opening = (lifetime_options.until_stdin_closes && login.is_some()).then(|| gateway.opening_link());
     crate::logging::print(move || {
         // An error is ignored, because standard output may be closed.
         let _ = writeln!(std::io::stdout(), "Wiber: {url}");
@@ -87,7 +89,15 @@ async fn run(args: GatewayOptions, commit: &'static str) -> anyhow::Result<ExitC
             let _ = writeln!(std::io::stdout(), "Wiber for users: {url}");
         }
         if let Some(links) = links {
-            announce_tokens(&links, logs_json);
+            announce_tokens(
+                "Login links, one for each role (--show-tokens prints them again):\n",
+                &links,
+            );
+        }
+        match (login, opening) {
+            (Some(login), Some(opening)) => drop(writeln!(std::io::stdout(), "Login: {login} {opening}")),
+            (Some(login), None) => announce_tokens("Dashboard: ", &login),
+            (None, _) => {}
         }
     })
     .await;

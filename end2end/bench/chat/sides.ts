@@ -1,6 +1,6 @@
 // The systems that are compared: Wiber and the rival, each with three copies of the data and with one.
 import { randomBytes } from 'node:crypto';
-import { writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { leaderOf, type Status, status } from '../../fixtures/admin.ts';
@@ -83,7 +83,8 @@ async function startWiber({ programs, data, sendsSeen }: Setup, copies: number):
     connect: (user) => new WiberClient(appPort, userToken(SECRET, user, CAPS)),
     async addParticipant(room, user) {
       const url = `http://127.0.0.1:${gateway}/api/rooms/${room}/participants/${user}`;
-      const answer = await fetch(url, { method: 'PUT' });
+      const token = readFileSync(join(servers.folder, 'data/operate.token'), 'utf8').trim();
+      const answer = await fetch(url, { method: 'PUT', headers: { authorization: `Bearer ${token}` } });
       const text = await answer.text();
       if (!answer.ok) throw new Error(`${url}: ${answer.status} ${text}`);
     },

@@ -23,6 +23,8 @@ class Gateway:
         await_format(nodes)
         (folder / "secret").write_text(SECRET)
         own = "--bind 127.0.0.1 --port 0 --app-port 0 --app-secret-file secret --app-limit messages=1000,reads=10000"
+        # The tests use `site` without a token.
+        variables["WIBER_INSECURE"] = "true"
         self.program = start(
             str(BINARIES / "wiber-gateway"), f"--config={nodes.config}", *own.split(), *flags, **variables
         )

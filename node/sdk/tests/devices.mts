@@ -118,8 +118,10 @@ export class Site {
   }
 
   async restart(node: string): Promise<void> {
+    const token = readFileSync(join(this.folder, ".data/operate.token"), "utf8").trim();
+    const headers = { authorization: `Bearer ${token}` };
     for (const action of ["kill", "start"]) {
-      const answer = await fetch(`${this.#dashboard}/api/nodes/${node}/${action}`, { method: "POST" });
+      const answer = await fetch(`${this.#dashboard}/api/nodes/${node}/${action}`, { method: "POST", headers });
       assert(answer.ok, await answer.text());
     }
   }

@@ -30,6 +30,9 @@ class Backend(ThreadingHTTPServer):
         self.asked: list[Any] = []
         self.banned = ["turnip"]
         self.status = 200
+        self.body = json.dumps({"reason": "No vegetables"}).encode()
+        #: How many of the next requests get no answer, as on a connection that has just been closed.
+        self.drops = 0
         self.release = threading.Event()
 
 
@@ -40,14 +43,18 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         asked = Webhook(CHECK_SECRET).verify(self.rfile.read(int(self.headers["content-length"])), dict(self.headers))
         self.server.asked.append(asked)
+        assert self.headers["user-agent"], "firewalls refuse requests without this header"
+        if self.server.drops:
+            self.server.drops -= 1
+            self.close_connection = True
+            return
         if asked["data"] == "slow":
             self.server.release.wait(PATIENCE)
         is_banned = any(word in json.dumps(asked["data"]) for word in self.server.banned)
-        body = json.dumps({"reason": "No vegetables"}).encode()
         self.send_response(403 if is_banned else self.server.status)
-        self.send_header("content-length", str(len(body)))
+        self.send_header("content-length", str(len(self.server.body)))
         self.end_headers()
-        self.wfile.write(body)
+        self.wfile.write(self.server.body)
 
     def log_message(self, *_: object) -> None:
         """Keeps the tests' output clean."""
@@ -155,6 +162,34 @@ def test_the_check_trusts_only_a_known_certificate(
         assert User(gateway, "ada").send(TALK, "hi").get("code") == code
 
 
+def test_the_check_trusts_a_self_signed_certificate_that_it_is_given(
+    own_node: Nodes, start: Start, tmp_path: Path, backend: Backend
+) -> None:
+    request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=a -addext subjectAltName=IP:127.0.0.1"
+    for name in "own", "other":
+        words = [*request.split(), "-keyout", f"{name}.key", "-out", f"{name}.pem"]
+        subprocess.run(["openssl", *words], cwd=tmp_path, check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "own.pem", tmp_path / "own.key")
+    backend.socket = context.wrap_socket(backend.socket, server_side=True)
+    for name, code in ("other", 100), ("own", None):
+        gateway = Gateway(own_node, start, tmp_path, *check_flags(backend, "https"), SSL_CERT_FILE=f"{name}.pem")
+        assert User(gateway, "ada").send(TALK, "hi").get("code") == code
+
+
+def test_a_closed_connection_fails_no_check_and_a_page_with_403_is_final_and_counted(
+    gateway: Gateway, backend: Backend
+) -> None:
+    ada = User(gateway, "ada")
+    for backend.drops in 0, 1:
+        assert "offset" in ada.send(TALK, f"after {backend.drops}")
+    for backend.body in b"<h1>CSRF verification failed</h1>", b"{}":
+        assert ada.send(TALK, "turnip") == {"code": 403, "message": "the application refuses this", "temporary": False}
+    metrics = urllib.request.urlopen(f"{gateway.site}/api/metrics").read().decode()
+    assert 'app_refusals_total{cause="check_not_json"} 1' in metrics
+    assert 'app_refusals_total{cause="check"} 1' in metrics
+
+
 def reports(node: Nodes) -> list[Any]:
     return [json.loads(record["text"]) for record in node.records("reports")]
 
@@ -195,3 +230,15 @@ def test_a_report_has_each_of_many_large_versions_and_no_hidden_message(own_node
     versions = reports(own_node)[0]["versions"]
     assert [version["data"].split()[0] for version in versions] == list(map(str, range(31)))
     assert [versions[at].get("cut") for at in (0, 1, 30)] == [None, True, None]
+
+
+def test_a_report_reads_only_the_newest_of_many_large_edits(own_node: Nodes) -> None:
+    with wiber.Client(own_node.addresses) as client:
+        chat = wiber.Chat(client=client)
+        chat.send(TALK, "bob", "0")
+        for version in range(1, 41):
+            chat.edit(TALK, 1, f"{version} " + "x" * (1 << 19))
+        assert chat.report(TALK, 1, "ada", "long", queue="reports")
+    [job] = reports(own_node)
+    assert job["versions_missing"]
+    assert [version["data"].split()[0] for version in job["versions"]] == list(map(str, [0, *range(9, 41)]))

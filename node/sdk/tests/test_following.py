@@ -33,7 +33,7 @@ def secure(fleet: Fleet) -> dict[str, object]:
     fleet.wiber("certs")
     user: dict[str, object] = {"name": "app", "password_hash": hash_in(fleet.wiber("certs --user app"))}
     user |= {right: [">"] for right in ("publish", "subscribe", "manage")}
-    fleet.settings, fleet.login = {"tls": {"dir": "certs", "trust_loopback": False}, "users": [user]}, LOGIN
+    fleet.settings, fleet.login = {"tls": {"dir": "certs"}, "users": [user]}, LOGIN
     fleet.write()
     return user
 

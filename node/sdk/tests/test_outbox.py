@@ -323,7 +323,7 @@ def test_a_missing_right_is_reported_and_loses_no_row(shop: Shop, start: Start, 
         "subscribe": ["wiber.outbox"],
     }
     with shop.nodes.config.open("a") as config:
-        config.write(f"tls: {{ dir: certs }}\nusers: {json.dumps([user])}\n")
+        config.write(f"tls: {{ dir: certs, trust_loopback: true }}\nusers: {json.dumps([user])}\n")
     shop.nodes.start()
     shop.queue.declare()
     with psycopg.connect(shop.url) as tx:

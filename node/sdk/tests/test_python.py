@@ -298,7 +298,7 @@ def test_tls_and_users_in_both_libraries(log_format: int, nodes: Nodes, start: S
     hashes = [nodes.wiber("certs", "--user", name).split("password_hash: ")[1].split()[0].strip(",") for name in "abc"]
     with nodes.config.open("a") as config:
         config.write(
-            "tls: { dir: certs }\nusers:\n"
+            "tls: { dir: certs, trust_loopback: true }\nusers:\n"
             f"- {{ name: a, password_hash: {hashes[0]}, publish: ['>'], subscribe: ['>'], manage: ['>'] }}\n"
             f"- {{ name: b, password_hash: {hashes[1]}, publish: [effects, jobs], subscribe: [jobs] }}\n"
             f"- {{ name: c, password_hash: {hashes[2]}, publish: [jobs] }}\n"

@@ -118,10 +118,10 @@ def off_loopback(folder: Path) -> None:
     (folder / "certs/user-shop.password").write_text(SECRET)
     users = "users:\n" + nodes.wiber("certs", "--user", "shop").replace("publish: []", "publish: [own]")
     for keys, hosts, expected in [
-        (users + "insecure: true", [OWN, FAR], ["sent unencrypted", "stored in own", "lacks the right"]),
-        (users + "tls: { dir: certs }", [FAR], ["not sent without TLS"]),
+        (users + "insecure: true\ntrust_loopback: true", [OWN, FAR], ["sent unencrypted", "stored in own", "lacks the right"]),
+        (users + "tls: { dir: certs, trust_loopback: true }", [FAR], ["not sent without TLS"]),
         (users + "tls: { dir: certs, optional: true }", [FAR], ["without a login", "stored in other"]),
-        ("", [FAR], ["this node has no users"]),
+        ("insecure: true", [FAR], ["this node has no users"]),
     ]:
         nodes.config.write_text(plain + keys)
         nodes.start()

@@ -9,7 +9,7 @@ use std::{io, path::PathBuf, time::Duration};
 
 use axum::http::StatusCode;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use url::Url;
@@ -19,6 +19,8 @@ pub(super) use self::endpoint::parse_url;
 use self::{endpoint::Endpoint, signing::Secrets};
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// What a user is told if the backend gives no reason.
+pub(super) const USUAL_REASON: &str = "the application refuses this";
 /// A longer reason is cut.
 const MAX_REASON_CHARS: usize = 500;
 /// After this many failures in a row, the gateway reports that it refuses all messages, at most for `FAILURE_MEMORY`.
@@ -46,6 +48,8 @@ pub(super) enum Verdict {
     Accepted,
     /// Has the reason for the user.
     Refused(String),
+    /// A 403 whose body is not JSON. A framework or a firewall may have sent it in place of the check's route.
+    RefusedWithPage,
     /// Has the cause for the operator.
     Failed(String),
 }
@@ -63,9 +67,9 @@ pub(super) struct Check {
 }
 
 impl Check {
-    pub(super) fn new(url: Url, secret_file: PathBuf) -> io::Result<Self> {
+    pub(super) fn new(url: Url, proxy: Option<Url>, secret_file: PathBuf) -> io::Result<Self> {
         Ok(Self {
-            endpoint: Endpoint::new(url)?,
+            endpoint: Endpoint::new(url, proxy)?,
             secrets: Secrets::load_and_watch(secret_file)?,
             failures: Mutex::default(),
         })
@@ -76,7 +80,7 @@ impl Check {
         let headers = self.secrets.headers_for(&body);
         let verdict = match timeout(CHECK_TIMEOUT, self.endpoint.post(headers, body.into())).await {
             Ok(Ok((status, _))) if status.is_success() => Verdict::Accepted,
-            Ok(Ok((StatusCode::FORBIDDEN, body))) => Verdict::Refused(reason_in(&body)),
+            Ok(Ok((StatusCode::FORBIDDEN, body))) => refusal_in(&body),
             Ok(Ok((status, _))) => Verdict::Failed(format!("it has answered {status}, and not 2xx or 403")),
             Ok(Err(error)) => Verdict::Failed(format!("{error:#}")),
             Err(_) => Verdict::Failed("it has not answered within 2 s".to_owned()),
@@ -94,10 +98,13 @@ impl Check {
     }
 }
 
-fn reason_in(body: &[u8]) -> String {
+fn refusal_in(body: &[u8]) -> Verdict {
     match serde_json::from_slice(body) {
-        Ok(RefusalBody { reason }) if !reason.is_empty() => format!("{reason:.MAX_REASON_CHARS$}"),
-        _ => "the application refuses this".to_owned(),
+        Ok(RefusalBody { reason }) if !reason.is_empty() => {
+            Verdict::Refused(format!("{reason:.MAX_REASON_CHARS$}"))
+        }
+        _ if serde_json::from_slice::<IgnoredAny>(body).is_ok() => Verdict::Refused(USUAL_REASON.to_owned()),
+        _ => Verdict::RefusedWithPage,
     }
 }
 

@@ -173,10 +173,10 @@ impl Refusal {
         }
     }
 
-    pub(super) fn by_check(reason: String) -> Self {
+    pub(super) fn by_check(cause: Cause, reason: String) -> Self {
         Self {
             code: 403,
-            cause: Some(Cause::Check),
+            cause: Some(cause),
             text: reason.into(),
         }
     }

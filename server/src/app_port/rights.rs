@@ -2,7 +2,7 @@
 //!
 //! The nodes check whether a topic is a queue or a room, in which tokens grant nothing, and who is blocked.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde::Deserialize;
 pub(super) use wiber_protocol::chat::rooms::{PERSONAL_PREFIX, Right, RightSet};
@@ -70,8 +70,8 @@ pub(super) struct Rights {
     pub calls: Vec<&'static str>,
     /// The capabilities from the token's claim `caps`. The first one that matches a channel decides, as in Centrifugo.
     caps: Vec<Capability>,
-    /// The user's conversations that a cap names literally without allowing anything.
-    closed: BTreeSet<String>,
+    /// The user's conversations that a cap names literally, with that cap's rights. No other grant adds to them.
+    capped: BTreeMap<String, RightSet>,
     /// The channels that the token lists in its JWT claim `channels`. The user can only subscribe to these.
     pub claimed: BTreeSet<String>,
     /// The rights from the claim `allow` of each subscription token, by channel. An entry is removed when its
@@ -81,26 +81,27 @@ pub(super) struct Rights {
 
 impl Rights {
     pub(super) fn set_caps(&mut self, user: &str, caps: Vec<Capability>) {
-        let closing = caps.iter().filter(|cap| cap.allow.is_empty());
-        self.closed = closing.flat_map(|cap| cap.own_conversations(user)).collect();
+        self.capped.clear();
+        for cap in &caps {
+            for name in cap.own_conversations(user) {
+                // The first cap decides, but one that allows nothing closes the conversation from any place.
+                let allowed = self.capped.entry(name).or_insert(cap.allow);
+                if cap.allow.is_empty() {
+                    *allowed = cap.allow;
+                }
+            }
+        }
         self.caps = caps;
     }
 
-    /// Returns whether a cap lists only some rights for a conversation in which the user has all four anyway.
-    pub(super) fn has_ineffective_cap(&self, user: &str) -> bool {
-        let mut partial = self
-            .caps
-            .iter()
-            .filter(|cap| !cap.allow.is_empty() && cap.allow != RightSet::ALL);
-        self.has_conversations && partial.any(|cap| cap.own_conversations(user).next().is_some())
-    }
-
-    /// Returns whether a cap closes this conversation, in any spelling. No other grant opens it then.
-    fn is_closed(&self, channel: &str) -> bool {
-        !self.closed.is_empty()
-            && self
-                .closed
-                .contains(sorted_topic(channel).as_deref().unwrap_or(channel))
+    /// Returns the rights of the cap that names this conversation, in any spelling.
+    fn cap_on(&self, channel: &str) -> Option<RightSet> {
+        if self.capped.is_empty() {
+            return None;
+        }
+        self.capped
+            .get(sorted_topic(channel).as_deref().unwrap_or(channel))
+            .copied()
     }
 
     /// Returns the user's own conversations for which [`Self::permits`] grants [`Right::Subscribe`].
@@ -108,7 +109,10 @@ impl Rights {
         let is_conversation = |name: &&String| people_of(name).is_some();
         let mut listable = Listable {
             has_sorted: self.has_conversations,
-            closed: self.closed.clone(),
+            closed: (self.capped.iter())
+                .filter(|(_, allowed)| !allowed.has(Right::Subscribe))
+                .map(|(name, _)| name.clone())
+                .collect(),
             granted: self
                 .claimed
                 .iter()
@@ -138,7 +142,7 @@ impl Rights {
         if let Some(owner) = channel.strip_prefix(PERSONAL_PREFIX) {
             return subscribes && owner == user;
         }
-        if self.is_closed(channel) {
+        if self.cap_on(channel).is_some_and(|allowed| !allowed.has(right)) {
             return false;
         }
         if self.has_conversations && is_conversation_of(user, channel) {

@@ -1,10 +1,12 @@
 //! The claims of the two kinds of token: one for a connection, and one for a subscription.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
-use wiber_protocol::chat::conversation::check_person;
+use wiber_protocol::chat::{
+    conversation::check_person, labels::Json, portable::check_portable, raw::RawJson,
+};
 
 use super::{
     keys::Keys,
@@ -70,7 +72,8 @@ pub(super) struct Claims {
     expire_at: Option<UnixMs>,
     iat: Option<UnixMs>,
     nbf: Option<UnixMs>,
-    info: Option<Value>,
+    #[serde(skip)]
+    info: Option<Json>,
     /// If `false`, the user gets no automatic rights in their own conversations.
     pub conversations: Option<bool>,
     pub caps: Option<Vec<Capability>>,
@@ -149,10 +152,17 @@ impl Claims {
         channel: Option<&str>,
         now_ms: i64,
     ) -> Result<Self, Refusal> {
-        let given: Value = keys
+        let written: BTreeMap<String, RawJson> = keys
             .verify(token)?
             .ok_or_else(|| refuse_unknown_signature(token, now_ms))?;
-        let claims = Self::deserialize(&given).map_err(|_| refuse_signed(broken_claim_rule(&given)))?;
+        // A claim that does not parse becomes an empty object, which breaks the rule of each claim that has one.
+        let parsed = |raw: &RawJson| raw.get().parse().unwrap_or_else(|_| serde_json::json!({}));
+        let given: Value = written.iter().map(|(name, raw)| (name, parsed(raw))).collect();
+        let mut claims = Self::deserialize(&given).map_err(|_| refuse_signed(broken_claim_rule(&given)))?;
+        claims.info = written
+            .get("info")
+            .filter(|raw| raw.get() != "null")
+            .map(Json::from);
         warn_of_ignored_claims(&given, claims.channel.is_some());
         let start_ms = claims
             .iat
@@ -175,6 +185,11 @@ impl Claims {
             "`iat` or `nbf` is after the token's end; they count seconds"
         } else if claims.info().is_some_and(|info| info.len() > MAX_INFO_BYTES) {
             "`info` has at most 1024 bytes"
+        } else if claims
+            .info()
+            .is_some_and(|info| check_portable(info.as_bytes()).is_err())
+        {
+            "`info` has over 64 levels, a key twice, a huge number or broken Unicode"
         } else if claims.exp.0 > LATEST_EXP_MS {
             "`exp` counts seconds, not milliseconds"
         } else if claims.expire_at.is_some_and(|at| at.0 > LATEST_EXP_MS) {
@@ -247,7 +262,7 @@ impl Claims {
 
     /// Returns the claim `info` as JSON on one line.
     pub(super) fn info(&self) -> Option<String> {
-        self.info.as_ref().map(Value::to_string)
+        self.info.as_ref().map(|info| info.as_str().to_owned())
     }
 
     /// Returns the number of seconds until an SDK should refresh the token. This leaves a margin, so that the new token

@@ -11,7 +11,6 @@ use super::{
     refusal::Refusal,
     rights::{Right, Rights},
     token::Claims,
-    warnings::warn_once,
 };
 use crate::{connections::Connection, people::SocketIdentity};
 
@@ -49,15 +48,6 @@ impl User {
         rights.has_conversations = claims.conversations.unwrap_or(true);
         rights.set_caps(&self.name, claims.caps.unwrap_or_default());
         rights.claimed = claims.channels.unwrap_or_default();
-        if rights.has_ineffective_cap(&self.name) {
-            warn_once(
-                "ineffective cap",
-                format_args!(
-                    "a token's cap lists only some rights for the user's own conversation, which takes no right away; \
-                 allow nothing to close it, or set the claim `conversations` to false"
-                ),
-            );
-        }
     }
 
     pub(super) fn who(&self) -> Arc<SocketIdentity> {

@@ -54,6 +54,9 @@ pub(crate) struct Access {
     pub(crate) keyring: Arc<Keyring>,
     /// The port that the gateway listens on.
     pub(crate) own_port: u16,
+    /// Whether a request from this machine has the role `operate` without a token. A proxy makes every visitor look like
+    /// such a request, so this is only for a gateway that has no login and no users.
+    pub(crate) trusts_own_machine: bool,
 }
 
 /// Whether a request comes from the gateway’s own machine.
@@ -68,7 +71,7 @@ impl Access {
         Security {
             prefix: self.reach.prefix(),
             cookie_name: Cookie::new(&self.reach, port).name,
-            trusts_loopback: public.is_none(),
+            trusts_loopback: self.trusts_own_machine,
         }
     }
 }
@@ -144,7 +147,12 @@ pub(super) async fn check(
         (_, "/logout") => return method_not_allowed("POST").await,
         _ => {}
     }
-    let role = role_of(&place, grant.as_ref(), has_token);
+    let judged = if access.trusts_own_machine {
+        &place
+    } else {
+        &RequestOrigin::Remote
+    };
+    let role = role_of(judged, grant.as_ref(), has_token);
     super::audit::record_role(&request, role.as_ref().ok().copied());
     match role.and_then(|role| require_role(role, needed_role(&routes, &request)).map(|()| role)) {
         Ok(role) => {

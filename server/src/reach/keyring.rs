@@ -4,7 +4,8 @@
 use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf, sync::Arc, time::Duration};
 
 use constant_time_eq::constant_time_eq;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wiber_api::role::UserRole;
 use wiber_telemetry::audit::{Actor, Audit, Outcome};
@@ -16,6 +17,9 @@ use super::{
 
 /// The interval at which the token files are read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long the code from [`Keyring::new_opening_code`] works.
+const OPENING_CODE_LIFETIME: Duration = Duration::from_mins(5);
 
 /// The rights of a valid token: its role, and a signal for its revocation.
 #[derive(Clone)]
@@ -35,6 +39,8 @@ pub(crate) struct Keyring {
     data_root: PathBuf,
     keys: RwLock<BTreeMap<UserRole, Key>>,
     sessions: Sessions,
+    /// See [`Self::new_opening_code`]. Has the time at which it expires.
+    opening_code: Mutex<Option<(String, Instant)>>,
     /// The gateway's audit log.
     pub(crate) audit: Arc<Audit>,
 }
@@ -46,6 +52,7 @@ impl Keyring {
             sessions: Sessions::new(&data_root),
             data_root,
             keys: RwLock::default(),
+            opening_code: Mutex::default(),
             audit: Arc::default(),
         }
     }
@@ -72,6 +79,27 @@ impl Keyring {
             .values()
             .find(|key| constant_time_eq(key.token.as_bytes(), token.as_bytes()))?;
         Some(key.grant.clone())
+    }
+
+    pub(crate) fn token(&self, role: UserRole) -> Option<String> {
+        self.keys.read().get(&role).map(|key| key.token.clone())
+    }
+
+    /// Returns a code that logs one browser in as `operate`. It is for the command line of a browser, where other
+    /// accounts could read a token.
+    pub(crate) fn new_opening_code(&self) -> String {
+        let code = format!("{:032x}", rand::random::<u128>());
+        *self.opening_code.lock() = Some((code.clone(), Instant::now() + OPENING_CODE_LIFETIME));
+        code
+    }
+
+    /// Returns the token of `operate` if `code` is the opening code, which then no longer works.
+    pub(crate) fn redeem(&self, code: &str) -> Option<String> {
+        let is_valid = |(own, until): &mut (String, Instant)| {
+            constant_time_eq(own.as_bytes(), code.as_bytes()) && Instant::now() < *until
+        };
+        self.opening_code.lock().take_if(is_valid)?;
+        self.token(UserRole::Operate)
     }
 
     /// Signs `text` with the token of `role`. Returns the signature and that token's `Grant`.

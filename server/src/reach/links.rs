@@ -1,10 +1,8 @@
 //! Prints tokens as login links: once at the first start, and for `--show-tokens` and `--replace-token`.
 
 use std::{
-    fs,
-    io::{self, Write as _},
+    io::{self, IsTerminal as _, Write as _},
     net::SocketAddr,
-    os::{fd::AsFd as _, unix::fs::MetadataExt as _},
     path::Path,
     process::Command,
 };
@@ -85,31 +83,13 @@ fn host_name() -> Option<String> {
     Some(name.trim().to_owned()).filter(|name| !name.is_empty())
 }
 
-/// Prints the login links of new tokens to standard error. If standard error is collected as a log, prints only how to
-/// get the links, so that no token ends up in the log. Standard error counts as collected if it goes to systemd's
-/// journal, or if `logs_json` is true.
-pub(crate) fn announce_tokens(links: &str, logs_json: bool) {
-    if logs_json || stderr_is_journal() {
-        tracing::info!(
-            "created login tokens; `wiber-gateway --show-tokens` with the same --data-root prints them"
-        );
-    } else {
+/// Prints login links below `heading`, if standard error is a terminal. Anything else may be collected as a log, and
+/// only learns how to get them.
+pub(crate) fn announce_tokens(heading: &str, links: &str) {
+    if io::stderr().is_terminal() {
         // An error is ignored, because standard error may be closed.
-        let _ = writeln!(
-            io::stderr(),
-            "Login links for other machines, one for each role (--show-tokens prints them again):\n{links}"
-        );
+        let _ = writeln!(io::stderr(), "{heading}{links}");
+    } else {
+        tracing::info!("to log in, `wiber-gateway --show-tokens` with the same --data-root prints the links");
     }
-}
-
-/// Returns whether standard error goes to systemd's journal, by comparing it with the stream named in `JOURNAL_STREAM`.
-/// Checking only that the variable is set would be wrong, because terminals on a desktop inherit it.
-fn stderr_is_journal() -> bool {
-    let stream = io::stderr()
-        .as_fd()
-        .try_clone_to_owned()
-        .and_then(|stream| fs::File::from(stream).metadata());
-    stream.is_ok_and(|stream| {
-        std::env::var("JOURNAL_STREAM") == Ok(format!("{}:{}", stream.dev(), stream.ino()))
-    })
 }

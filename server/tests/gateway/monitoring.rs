@@ -172,7 +172,12 @@ fn promtool_accepts_the_metrics_and_all_queries_name_existing_ones() {
     let mut with_users = TestGateway::without_gateway(1);
     let secret = with_users.path("app.secret");
     fs::write(&secret, "0123456789abcdef".repeat(4)).unwrap();
-    with_users.start_real_nodes(&["--app-port", "0", "--app-secret-file", secret.to_str().unwrap()]);
+    with_users.use_real_nodes();
+    let mut command = with_users.command();
+    command.args(["--app-port=0", "--app-secret-file"]).arg(secret);
+    command.env("WIBER_INSECURE", "true");
+    with_users.launch(command);
+    with_users.start_cluster();
     let metrics = |gateway: &TestGateway| gateway.get("/api/metrics").text().to_owned();
     let of_users = wait_for("the size of the disk", TIMEOUT, || {
         Some(metrics(&with_users)).filter(|text| text.contains("app_free_bytes"))

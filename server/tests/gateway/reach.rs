@@ -6,6 +6,7 @@ mod contents;
 mod listening;
 mod login;
 mod other_machine;
+mod own_machine;
 mod roles;
 mod tickets;
 mod tokens;

@@ -14,7 +14,6 @@ const CHECK_SECRET_FILE = `${NODE_DATA_ROOT}/check.secret`;
 const FLAGS = [
   "--bind=127.0.0.1",
   `--app-port=${WIBER_APP_PORT}`,
-  "--app-recovery-needs-history",
   "--app-queue=chat",
   "--app-reports=reports",
   `--app-check=http://127.0.0.1:${PORT}/check`,

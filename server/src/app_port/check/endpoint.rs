@@ -1,28 +1,15 @@
-//! Posts to the URL of the check, over connections that stay open.
+//! Posts to the URL of the check.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{error::Error, io, time::Duration};
 
-use anyhow::Context as _;
-use axum::http::{Request, Response, StatusCode, header};
+use anyhow::{Context as _, anyhow};
+use axum::http::{StatusCode, header};
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::{
-    body::Incoming,
-    client::conn::http1::{self, SendRequest},
-};
-use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-    sync::Semaphore,
-    time::timeout,
-};
-use tokio_rustls::{
-    TlsConnector,
-    rustls::{ClientConfig, RootCertStore, pki_types::ServerName},
-};
-use url::{Position, Url};
+use http_body_util::{BodyExt as _, Limited};
+use reqwest::{Body, Client, Proxy, Response, redirect::Policy};
+use tokio::{sync::Semaphore, time::timeout};
+use tokio_rustls::rustls::{self, CertificateError};
+use url::Url;
 
 use super::signing::Headers;
 
@@ -30,17 +17,18 @@ use super::signing::Headers;
 const MAX_REQUESTS: usize = 1_024;
 /// Further connections are closed after their request.
 const MAX_IDLE_CONNECTIONS: usize = 64;
+/// Firewalls forget idle connections without a word, and a request on such a connection would time out.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The addresses of a host share this time, so that a dead first one leaves time for the next.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_600);
 /// An answer's body counts as empty if it is larger, or takes longer.
 const MAX_BODY_BYTES: usize = 16 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_millis(500);
 
-type Connection = SendRequest<Full<Bytes>>;
-
 pub(super) struct Endpoint {
     url: Url,
-    tls: Option<TlsConnector>,
+    client: Client,
     places: Semaphore,
-    idle: Arc<Mutex<Vec<Connection>>>,
 }
 
 pub(in crate::app_port) fn parse_url(text: &str) -> Result<Url, &'static str> {
@@ -54,38 +42,32 @@ pub(in crate::app_port) fn parse_url(text: &str) -> Result<Url, &'static str> {
     Ok(url)
 }
 
-/// Trusts the system's authorities, or those that `SSL_CERT_FILE` names.
-fn tls_connector() -> io::Result<TlsConnector> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    if roots.is_empty() {
-        return Err(io::Error::other(
-            "--app-check: there is no CA to trust; install ca-certificates, or set SSL_CERT_FILE",
-        ));
-    }
-    let builder = ClientConfig::builder_with_provider(wiber_tls::provider());
-    let builder = builder
-        .with_safe_default_protocol_versions()
-        .map_err(io::Error::other)?;
-    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
-}
-
-async fn start_http(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-) -> hyper::Result<Connection> {
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // A failure of the connection also fails its request.
-    tokio::spawn(connection);
-    Ok(sender)
-}
-
 impl Endpoint {
-    pub(super) fn new(url: Url) -> io::Result<Self> {
+    /// Trusts the system's authorities, or those that `SSL_CERT_FILE` names.
+    pub(super) fn new(url: Url, proxy: Option<Url>) -> io::Result<Self> {
+        let roots = rustls_native_certs::load_native_certs().certs;
+        if roots.is_empty() && url.scheme() == "https" {
+            return Err(io::Error::other(
+                "--app-check: there is no CA to trust; install ca-certificates, or set SSL_CERT_FILE",
+            ));
+        }
+        let mut builder = Client::builder()
+            .tls_backend_preconfigured(wiber_tls::web_config(roots)?)
+            .user_agent(format!("Wiber/{}", wiber_protocol::VERSION))
+            .http1_title_case_headers()
+            .redirect(Policy::none())
+            .connect_timeout(CONNECT_TIMEOUT)
+            .pool_max_idle_per_host(MAX_IDLE_CONNECTIONS)
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .no_proxy();
+        if let Some(proxy) = proxy {
+            let invalid = |_| io::Error::other("--app-check-proxy: expected a URL such as http://proxy:3128");
+            builder = builder.proxy(Proxy::all(proxy).map_err(invalid)?);
+        }
         Ok(Self {
-            tls: (url.scheme() == "https").then(tls_connector).transpose()?,
             url,
+            client: builder.build().map_err(io::Error::other)?,
             places: Semaphore::new(MAX_REQUESTS),
-            idle: Arc::default(),
         })
     }
 
@@ -96,67 +78,67 @@ impl Endpoint {
             .try_acquire()
             .ok()
             .context("1024 requests wait for its answers")?;
-        let request = || {
-            let mut request = Request::post(&self.url[Position::BeforePath..Position::AfterQuery])
-                .header(header::HOST, &self.url[Position::BeforeHost..Position::AfterPort])
-                .header(header::CONTENT_TYPE, "application/json");
+        let send = || {
+            let mut request = self.client.post(self.url.clone());
             for (name, value) in &headers {
                 request = request.header(*name, value);
             }
-            request.body(Full::new(body.clone()))
+            request
+                .header(header::CONTENT_TYPE, "application/json")
+                .body(body.clone())
+                .send()
         };
-        if let Some(mut connection) = self.take_idle() {
-            match connection.send_request(request()?).await {
-                Ok(response) => return Ok(self.finish(connection, response).await),
-                // The backend may have closed the idle connection at that moment.
-                Err(error) => tracing::debug!("repeating a check on a new connection: {error}"),
-            }
+        let mut answer = send().await;
+        // The backend may have closed an idle connection at that moment.
+        if let Some(error) = answer.as_ref().err().filter(|error| !error.is_connect()) {
+            tracing::debug!("repeating a check: {}", cause_of(error));
+            answer = send().await;
         }
-        let mut connection = self.connect().await.context("cannot connect")?;
-        let response = connection.send_request(request()?).await.context("no answer")?;
-        Ok(self.finish(connection, response).await)
-    }
-
-    fn take_idle(&self) -> Option<Connection> {
-        let mut idle = self.idle.lock();
-        std::iter::from_fn(|| idle.pop()).find(Connection::is_ready)
-    }
-
-    async fn connect(&self) -> anyhow::Result<Connection> {
-        let host = self.url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        let socket = TcpStream::connect((host, self.url.port_or_known_default().unwrap_or(0))).await?;
-        socket.set_nodelay(true)?;
-        Ok(match &self.tls {
-            Some(tls) => {
-                let name = ServerName::try_from(host.to_owned())?;
-                start_http(Box::pin(tls.connect(name, socket)).await?).await?
-            }
-            None => start_http(socket).await?,
-        })
-    }
-
-    async fn finish(&self, mut connection: Connection, response: Response<Incoming>) -> (StatusCode, Bytes) {
+        let response = answer.map_err(|error| {
+            let step = if error.is_connect() {
+                "cannot connect"
+            } else {
+                "no answer"
+            };
+            anyhow!("{step}: {}", cause_of(&error))
+        })?;
         let status = response.status();
-        let idle = self.idle.clone();
-        let reading = async move {
-            let body = Limited::new(response.into_body(), MAX_BODY_BYTES)
-                .collect()
-                .await
-                .ok()?;
-            if connection.ready().await.is_ok() {
-                let mut idle = idle.lock();
-                if idle.len() < MAX_IDLE_CONNECTIONS {
-                    idle.push(connection);
-                }
-            }
-            Some(body.to_bytes())
-        };
-        let reading = timeout(BODY_TIMEOUT, reading);
+        let reading = timeout(BODY_TIMEOUT, read_body(response));
         if status.is_success() {
-            // Some servers send the body a delayed acknowledgement later than the head.
+            // Some servers send the body a delayed acknowledgement later than the head. Reading it frees the connection.
             tokio::spawn(reading);
-            return (status, Bytes::new());
+            return Ok((status, Bytes::new()));
         }
-        (status, reading.await.ok().flatten().unwrap_or_default())
+        Ok((status, reading.await.ok().flatten().unwrap_or_default()))
+    }
+}
+
+async fn read_body(response: Response) -> Option<Bytes> {
+    let body = Limited::new(Body::from(response), MAX_BODY_BYTES);
+    Some(body.collect().await.ok()?.to_bytes())
+}
+
+/// Describes the innermost cause of `error`. The outer ones have the URL, which can hold a secret.
+fn cause_of(mut error: &(dyn Error + 'static)) -> String {
+    loop {
+        // `source` skips the error that an I/O error wraps.
+        let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        match wrapped
+            .map(|inner| inner as &dyn Error)
+            .or_else(|| error.source())
+        {
+            Some(inner) => error = inner,
+            None => break,
+        }
+    }
+    match error.downcast_ref() {
+        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+            "no trusted CA has signed its certificate; name the CA's certificate, or this one, in SSL_CERT_FILE".to_owned()
+        }
+        Some(rustls::Error::InvalidCertificate(fault @ CertificateError::NotValidForNameContext { .. })) => {
+            format!("{fault}; the certificate must have the URL's host in its subjectAltName")
+        }
+        Some(rustls::Error::InvalidMessage(_)) => "the answer is not TLS; use http:// for this port".to_owned(),
+        _ => error.to_string(),
     }
 }

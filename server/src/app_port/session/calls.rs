@@ -2,12 +2,15 @@
 //! encodings.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use serde_json::{Value, json, value::RawValue};
+use serde_json::{Value, json};
 use tokio::time::Instant;
 use wiber_protocol::chat::{
     calls::{Position, Start},
     conversation::DEFAULT_CONVERSATIONS,
-    data::{Data, parse_portable_json},
+    data::{Data, InvalidData},
+    labels::Json,
+    portable::{NotPortable, check_portable},
+    raw::RawJson,
     requests::{Request, Stored, parse_arguments},
     rooms::DEFAULT_PAGE,
 };
@@ -36,7 +39,7 @@ const MAX_TYPING_BYTES: usize = 1 << 10;
 struct SendCall {
     channel: String,
     id: String,
-    data: Box<RawValue>,
+    data: RawJson,
     encoding: Option<String>,
     seen: Option<u64>,
     epoch: Option<String>,
@@ -92,7 +95,7 @@ struct HistoryResult {
 #[serde(deny_unknown_fields)]
 struct TypingCall {
     channel: String,
-    data: Option<Value>,
+    data: Option<Json>,
 }
 
 #[derive(Deserialize)]
@@ -178,14 +181,17 @@ impl Session {
             }
             "typing" => {
                 let TypingCall { channel, data } = arguments(call)?;
-                let data = data.unwrap_or(json!({})).to_string();
-                if data.len() > MAX_TYPING_BYTES || parse_portable_json(data.as_bytes()).is_none() {
+                let data = data.as_ref().map_or("{}", Json::as_str);
+                let portable = check_portable(data.as_bytes());
+                if portable == Err(NotPortable::KeyTwice) {
+                    return Err(InvalidData::KeyTwice.into());
+                } else if data.len() > MAX_TYPING_BYTES || portable.is_err() {
                     return Err(Refusal::over_limit(
                         Cause::Size,
                         "`data` has at most 1024 bytes and 64 levels",
                     ));
                 }
-                store.typing(user, self.channel(&channel), &data).await?;
+                store.typing(user, self.channel(&channel), data).await?;
                 json!({})
             }
             method if GUARDED_CALLS.contains(&method) => Box::pin(self.guarded_call(user, call)).await?,

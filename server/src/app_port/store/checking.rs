@@ -4,12 +4,13 @@ use tokio::time::Instant;
 use wiber_client::calls::RequestError;
 use wiber_protocol::chat::{
     calls::Declined,
-    requests::{Cause, Request, Response, Stored},
+    requests::{self, Request, Response, Stored},
 };
 
 use super::{CALL_TIMEOUT, Store};
+use crate::app_figures::Cause;
 use crate::app_port::{
-    check::{Question, Turn, Verdict},
+    check::{Question, Turn, USUAL_REASON, Verdict},
     refusal::Refusal,
     user::User,
 };
@@ -40,7 +41,12 @@ impl Store {
         let until = Instant::now() + time_left;
         let refusal = match verdict {
             Verdict::Accepted => return Ok(Checked::Accepted(until)),
-            Verdict::Refused(reason) => Refusal::by_check(reason),
+            Verdict::Refused(reason) => Refusal::by_check(Cause::Check, reason),
+            Verdict::RefusedWithPage => self.log_and_refuse(
+                &"the URL of --app-check has answered 403 without JSON, which refuses the message. If the check has \
+                  not decided so, exempt its route from the framework's protection of forms, and from firewalls",
+                Refusal::by_check(Cause::CheckPage, USUAL_REASON.to_owned()),
+            ),
             Verdict::Failed(cause) => self.log_and_refuse(
                 &format_args!("the URL of --app-check: {cause}"),
                 Refusal::CHECK_FAILED,
@@ -64,7 +70,7 @@ impl Store {
             Err(error)
                 if matches!(
                     error.cause(),
-                    Some(Cause::Declined(Declined::Denied) | Cause::IdConflict)
+                    Some(requests::Cause::Declined(Declined::Denied) | requests::Cause::IdConflict)
                 ) =>
             {
                 Err(refusal)

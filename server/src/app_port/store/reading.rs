@@ -23,7 +23,6 @@ use crate::{
         refusal::Refusal,
         rights::Right,
         user::User,
-        warnings::warn_once,
     },
 };
 
@@ -103,18 +102,7 @@ impl Store {
 
     /// Returns whether the user may get records from before the subscription.
     fn may_recover(&self, user: &User, channel: &str, access: Access) -> bool {
-        let has_right = user.may_with(access, Right::History, channel);
-        // In a room, such a user recovers nothing from before their joining.
-        if !has_right && !self.policy.recovery_needs_history && matches!(access, Access::ByToken { .. }) {
-            warn_once(
-                "recovery",
-                format_args!(
-                    "a user without the right `hst` has recovered earlier messages, and could read a channel's whole past \
-                     in that way; --app-recovery-needs-history prevents it"
-                ),
-            );
-        }
-        has_right || !self.policy.recovery_needs_history
+        !self.policy.recovery_needs_history || user.may_with(access, Right::History, channel)
     }
 
     pub(super) async fn open(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 use serde::{Deserialize, Deserializer};
-use serde_json::value::RawValue;
+use wiber_protocol::chat::raw::RawJson;
 
 /// A command with an id and one request. A client answers a ping with an empty command, without id or request.
 #[derive(PartialEq, Message, Deserialize)]
@@ -192,5 +192,5 @@ pub(crate) struct Ignored {}
 
 /// Deserialises any JSON value into its raw text.
 pub(crate) fn raw_json<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
-    Ok(<&RawValue>::deserialize(from)?.get().into())
+    Ok(RawJson::deserialize(from)?.into_text().into())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use prost::{Message, Oneof};
 use serde::{Serialize, Serializer, ser::Error as _};
-use serde_json::value::RawValue;
+use wiber_protocol::chat::raw::embed;
 
 /// The answer to the command with this `id`, or a message that the server pushes unasked. An empty reply is a ping.
 #[derive(PartialEq, Message, Serialize)]
@@ -276,7 +276,5 @@ fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
 
 /// Embeds the text of a JSON value.
 fn raw_json<S: Serializer>(json: &[u8], to: S) -> Result<S::Ok, S::Error> {
-    serde_json::from_slice::<&RawValue>(json)
-        .map_err(S::Error::custom)?
-        .serialize(to)
+    embed(str::from_utf8(json).map_err(S::Error::custom)?, to)
 }

@@ -104,6 +104,8 @@ impl Login<'_> {
     }
 
     pub(super) async fn log_in(&self, token: &str, next: &str) -> Option<Response> {
+        let redeemed = self.access.keyring.redeem(token);
+        let token = redeemed.as_deref().unwrap_or(token);
         self.access.keyring.grant(token)?;
         Some(self.redirect(next, self.change_session(token).await?))
     }

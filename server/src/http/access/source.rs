@@ -42,7 +42,7 @@ pub(super) struct RequestSource<'a> {
 /// Where a request comes from.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RequestOrigin {
-    /// From this machine, directly or through a forwarded port. Needs no token.
+    /// From this machine, directly or through a forwarded port. Needs no token if the gateway trusts its machine.
     Local,
     /// From this machine, but addressed to the given host name, which is not a loopback name. Needs a token, because
     /// the request could be a DNS rebinding attack.

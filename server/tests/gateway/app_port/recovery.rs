@@ -108,18 +108,21 @@ fn the_epoch_of_an_empty_channel_does_not_hold_after_a_forgotten_topic() {
 }
 
 #[test]
-fn recovery_without_the_right_to_history_is_closed_by_the_flag_and_otherwise_warns() {
-    const FLAG: &str = "--app-recovery-needs-history";
-    for flags in [&[][..], &[FLAG]] {
+fn recovery_needs_the_right_to_history_unless_the_flag_is_off() {
+    for (flags, is_open) in [
+        (&[][..], false),
+        (&["--app-recovery-needs-history"], false),
+        (&["--app-recovery-needs-history=false"], true),
+    ] {
         let rig = Rig::new(flags);
         rig.publish("room", "earlier");
         let mut asked = json!({"channel": "room", "recover": true});
         let mut newcomer = rig.user("ada", &caps(&["room"], &["sub"]));
         let answer = newcomer.ask("subscribe", &asked).unwrap();
-        assert_eq!(answer["recovered"], flags.is_empty());
+        assert_eq!(answer["recovered"], is_open);
         let connect = json!({"token": token("ada", &json!({"channels": ["room"]})), "subs": {"room": asked}});
         let connected = rig.unauthenticated_socket().ask("connect", &connect).unwrap();
-        assert_eq!(connected["subs"]["room"]["recovered"], flags.is_empty());
+        assert_eq!(connected["subs"]["room"]["recovered"], is_open);
         asked["epoch"] = answer["epoch"].clone();
         for (offset, allow) in [(0, &["sub", "hst"][..]), (1, &["sub"])] {
             asked["offset"] = offset.into();
@@ -133,13 +136,8 @@ fn recovery_without_the_right_to_history_is_closed_by_the_flag_and_otherwise_war
         rig.publish("room", "later");
         assert_eq!(
             newcomer.next_push()["pub"]["data"],
-            if flags.is_empty() { "earlier" } else { "later" }
+            if is_open { "earlier" } else { "later" }
         );
-        assert!(if flags.is_empty() {
-            rig.logged(FLAG) == 1
-        } else {
-            !rig.home.log().contains(FLAG)
-        });
     }
 }
 

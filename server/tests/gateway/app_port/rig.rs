@@ -75,6 +75,8 @@ impl Rig {
         home.use_real_nodes();
         let mut command = home.command();
         command
+            // The tests act as the backend without a token.
+            .env("WIBER_INSECURE", "true")
             .args(["--app-port", "0", "--app-secret-file"])
             .arg(home.path("secret"))
             .args(options);

@@ -324,14 +324,14 @@ fn a_topic_that_becomes_a_queue_is_closed() {
 }
 
 #[test]
-fn only_a_literal_cap_without_rights_closes_an_own_conversation() {
+fn a_literal_cap_decides_the_rights_in_an_own_conversation() {
     let (rig, (_, mut rows)) = (rig_with_topics(), table("request"));
     rows.retain(|row| !row[1].is_empty());
     let wildcard = |allow: &[&str]| caps(&["dm:*"], allow)["caps"][0].take();
     let literal = |name: &str, allow: &[&str]| json!({"channels": [name], "allow": allow});
     for (caps, is_open) in [
         (json!([wildcard(&[])]), true),
-        (json!([literal(CONVERSATION_TOPIC, &["sub"])]), true),
+        (json!([literal(CONVERSATION_TOPIC, &ALL_RIGHTS)]), true),
         (json!([literal(CONVERSATION_TOPIC, &[])]), false),
         (json!([literal("dm:bob:ada", &[])]), false),
         (
@@ -357,5 +357,28 @@ fn only_a_literal_cap_without_rights_closes_an_own_conversation() {
                 && is_permitted(&mut ada, "publish", "dm:ada:eve")
         );
     }
-    assert_eq!(rig.logged("takes no right away"), 1);
+    for right in ALL_RIGHTS {
+        let caps = json!([wildcard(&ALL_RIGHTS), literal(CONVERSATION_TOPIC, &[right])]);
+        let mut ada = rig.user("ada", &json!({"caps": caps}));
+        for (request, needed) in ["subscribe", "publish", "history", "presence"]
+            .into_iter()
+            .zip(ALL_RIGHTS)
+        {
+            let is_allowed = is_permitted(&mut ada, request, CONVERSATION_TOPIC);
+            assert_eq!(is_allowed, right == needed, "{request} with {right}");
+        }
+    }
+}
+
+#[test]
+fn a_wildcard_grants_conversations_only_if_it_begins_as_they_do() {
+    let rig = rig_with_topics();
+    for (pattern, is_granted) in [("*", false), ("*bob", false), ("d*", false), ("dm:*", true)] {
+        let mut eve = rig.user("eve", &caps(&[pattern], &ALL_RIGHTS));
+        assert_eq!(
+            is_permitted(&mut eve, "history", CONVERSATION_TOPIC),
+            is_granted,
+            "{pattern}"
+        );
+    }
 }

@@ -312,8 +312,12 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
         certs(&["--user", "watcher"]).replace("subscribe: []", "subscribe: [open, room]\n    monitor: true");
     home.cluster
         .append_config(&format!("tls: {{ dir: certs }}\nusers:\n{user}"));
-    // Start the gateway without a user. Because it runs on the node's machine, it then has all rights.
-    home.start_real_nodes(&[]);
+    // A gateway without a login has all rights at a node that trusts loopback.
+    home.use_real_nodes();
+    let mut command = home.command();
+    command.env("WIBER_INSECURE", "true");
+    home.launch(command);
+    home.start_cluster();
     call(&home, "PUT /api/groups/open/group", "", 200);
     call(&home, "PUT /api/queues/open", "", 200);
     call(&home, "POST open/records", "hello", 200);
@@ -329,7 +333,7 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
     call(&home, "POST topic/records", MARKER, 200);
     home.end_gateway(Signal::KILL);
     let mut command = home.command();
-    command.env("WIBER_USER", "watcher");
+    command.env("WIBER_USER", "watcher").env("WIBER_INSECURE", "true");
     home.launch(command);
 
     // Regression test: no message was shown if the newest traced message belonged to a forbidden topic.

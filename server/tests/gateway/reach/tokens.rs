@@ -18,13 +18,9 @@ use crate::{
 
 /// Runs a gateway, and opens a login link twice: once normally, and once from another site, which is refused. Returns
 /// the gateway's standard error.
-fn errors_of_a_run(home: &mut TestGateway, is_journal: bool) -> String {
+fn errors_of_a_run(home: &mut TestGateway) -> String {
     let log = fs::File::create(home.path("log")).unwrap();
     let mut command = home.command();
-    if is_journal {
-        let stream = log.metadata().unwrap();
-        command.env("JOURNAL_STREAM", format!("{}:{}", stream.dev(), stream.ino()));
-    }
     command.env("RUST_LOG", "trace").stderr(log);
     home.launch(command);
     let link = format!("/?token={}", token(home, "look"));
@@ -38,22 +34,17 @@ fn errors_of_a_run(home: &mut TestGateway, is_journal: bool) -> String {
 }
 
 #[test]
-fn tokens_are_private_and_printed_only_at_the_first_start_or_on_request() {
+fn tokens_are_private_and_reach_no_log() {
     let mut home = TestGateway::without_gateway(1);
-    let (first, second) = (
-        errors_of_a_run(&mut home, false),
-        errors_of_a_run(&mut home, false),
-    );
+    let log = errors_of_a_run(&mut home);
+    assert!(log.contains("--show-tokens"), "{log}");
     let shown = output_of(
         home.command()
             .args(["--show-tokens", "--public-url", "https://h/w"]),
     );
     for role in ["look", "publish", "operate"] {
         let token = token(&home, role);
-        assert_eq!(
-            (first.matches(&token).count(), second.matches(&token).count()),
-            (1, 0)
-        );
+        assert!(!log.contains(&token), "{log}");
         assert!(
             shown.contains(&format!("{role:<8} https://h/w/?token={token}\n")),
             "{shown}"
@@ -66,16 +57,6 @@ fn tokens_are_private_and_printed_only_at_the_first_start_or_on_request() {
             0o600
         );
     }
-}
-
-#[test]
-fn the_journal_gets_no_token() {
-    let mut home = TestGateway::without_gateway(1);
-    let log = errors_of_a_run(&mut home, true);
-    assert!(
-        log.contains("--show-tokens") && !log.contains(&token(&home, "look")),
-        "{log}"
-    );
 }
 
 #[test]
