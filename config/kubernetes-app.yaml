@@ -30,13 +30,9 @@ spec:
             - wiber-gateway
             - --config=/etc/wiber/cluster.yaml
             - --data-root=/var/lib/wiber
-            # This format keeps the dashboard's login links out of the log.
             - --log-format=json
             - --app-port=8000
             - --app-secret-file=/etc/wiber-app/app.secret
-            - --app-recovery-needs-history
-          # WIBER_USER and WIBER_PASSWORD, if the cluster has users.
-          envFrom: [{ secretRef: { name: wiber-gateway, optional: true } }]
           securityContext:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false
@@ -47,14 +43,18 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/wiber }
             - { name: config, mountPath: /etc/wiber }
-            - { name: ca, mountPath: /etc/wiber-certs }
+            - { name: login, mountPath: /etc/wiber-certs }
             - { name: secret, mountPath: /etc/wiber-app }
             # All gateways accept this token from Prometheus.
             - { name: secret, mountPath: /var/lib/wiber/look.token, subPath: look.token }
       volumes:
         - { name: data, emptyDir: {} }
         - { name: config, configMap: { name: wiber } }
-        - { name: ca, secret: { secretName: wiber-certs, optional: true, items: [{ key: ca.pem, path: ca.pem }] } }
+        - name: login
+          secret:
+            secretName: wiber-certs
+            defaultMode: 0440
+            items: [{ key: ca.pem, path: ca.pem }, { key: user-gateway.password, path: user-gateway.password }]
         # No pod starts before you have created this Secret.
         - { name: secret, secret: { secretName: wiber-app, defaultMode: 0440 } }
 ---

@@ -32,9 +32,16 @@ spec:
           volumeMounts:
             - { name: backup, mountPath: /var/lib/wiber-backup }
             - { name: config, mountPath: /etc/wiber }
+            - { name: login, mountPath: /etc/wiber-certs }
             - { name: data, mountPath: /var/lib/wiber }
       volumes:
         - { name: backup, persistentVolumeClaim: { claimName: wiber-backup } }
         - { name: config, configMap: { name: wiber } }
+        # The command first asks whether a node still runs.
+        - name: login
+          secret:
+            secretName: wiber-certs
+            defaultMode: 0440
+            items: [{ key: ca.pem, path: ca.pem }, { key: user-admin.password, path: user-admin.password }]
         # Any node's volume will do, also an empty one.
         - { name: data, persistentVolumeClaim: { claimName: data-wiber-0 } }

@@ -11,6 +11,61 @@ data:
       - { id: wiber-1, host: wiber-1.wiber-nodes, listen: 0.0.0.0, port: 9101, nats: 4222 }
       - { id: wiber-2, host: wiber-2.wiber-nodes, listen: 0.0.0.0, port: 9101, nats: 4222 }
     aliases: [wiber]
+    # The nodes sign and renew their own certificates. The CA and the passwords are in the Secret `wiber-certs`.
+    tls: { dir: /etc/wiber-certs, automatic: true }
+    users:
+      - { name: admin, publish: [">"], subscribe: [">"], manage: [">"] }
+      - { name: gateway, publish: [">"], subscribe: [">"], manage: [">"] }
+      - { name: metrics, monitor: true }
+---
+# The Job below may create a Secret, but not read or change one.
+apiVersion: v1
+kind: ServiceAccount
+metadata: { name: wiber-certs }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: { name: wiber-certs }
+rules: [{ apiGroups: [""], resources: [secrets], verbs: [create] }]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: { name: wiber-certs }
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: wiber-certs }
+subjects: [{ kind: ServiceAccount, name: wiber-certs }]
+---
+# Makes the Secret `wiber-certs`, unless it exists. The other pods wait for it.
+apiVersion: batch/v1
+kind: Job
+metadata: { name: wiber-certs }
+spec:
+  # A Job cannot be changed, so it must be gone before this file is applied with another image.
+  ttlSecondsAfterFinished: 0
+  template:
+    spec:
+      restartPolicy: OnFailure
+      serviceAccountName: wiber-certs
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile: { type: RuntimeDefault }
+        fsGroup: 65532
+      containers:
+        - name: certs
+          image: wiber
+          imagePullPolicy: IfNotPresent
+          command: [wiber, certs, --config, /etc/wiber/cluster.yaml, --kubernetes-secret, wiber-certs]
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+          resources: { requests: { cpu: 50m, memory: 64Mi } }
+          volumeMounts:
+            - { name: config, mountPath: /etc/wiber }
+            - { name: certs, mountPath: /etc/wiber-certs }
+      volumes:
+        - { name: config, configMap: { name: wiber } }
+        - { name: certs, emptyDir: { medium: Memory } }
 ---
 # Gives each pod its name.
 apiVersion: v1
@@ -91,7 +146,7 @@ spec:
       volumes:
         - { name: tmp, emptyDir: {} }
         - { name: config, configMap: { name: wiber } }
-        - { name: certs, secret: { secretName: wiber-certs, optional: true } }
+        - { name: certs, secret: { secretName: wiber-certs, defaultMode: 0440 } }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
@@ -130,7 +185,7 @@ spec:
           imagePullPolicy: IfNotPresent
           # The place can be s3://bucket/prefix. After a restore, name a new one.
           command: [wiber, backup, --follow, /var/lib/wiber-backup/1, --keep, 7d]
-          # The variables of S3, and WIBER_USER and WIBER_PASSWORD if the cluster has users.
+          # The variables of S3.
           envFrom: [{ secretRef: { name: wiber-backup, optional: true } }]
           securityContext:
             readOnlyRootFilesystem: true
@@ -140,11 +195,15 @@ spec:
           volumeMounts:
             - { name: backup, mountPath: /var/lib/wiber-backup }
             - { name: config, mountPath: /etc/wiber }
-            - { name: ca, mountPath: /etc/wiber-certs }
+            - { name: login, mountPath: /etc/wiber-certs }
             # `wiber restore --topic` keeps the topic's records here.
             - { name: tmp, mountPath: /tmp }
       volumes:
         - { name: backup, persistentVolumeClaim: { claimName: wiber-backup } }
         - { name: config, configMap: { name: wiber } }
-        - { name: ca, secret: { secretName: wiber-certs, optional: true, items: [{ key: ca.pem, path: ca.pem }] } }
+        - name: login
+          secret:
+            secretName: wiber-certs
+            defaultMode: 0440
+            items: [{ key: ca.pem, path: ca.pem }, { key: user-admin.password, path: user-admin.password }]
         - { name: tmp, emptyDir: {} }

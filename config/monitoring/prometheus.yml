@@ -16,5 +16,7 @@ scrape_configs:
 
   - job_name: wiber-gateway
     metrics_path: /api/metrics
+    # A gateway with a login or a port for users needs this line.
+    # authorization: { credentials_file: look.token }
     static_configs:
       - targets: ["127.0.0.1:8080"]

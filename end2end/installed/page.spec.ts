@@ -8,6 +8,7 @@ test('the installed gateway serves a live page with all of its files', async ({ 
   const errors: string[] = [];
   page.on('console', (message) => message.type() === 'error' && errors.push(message.text()));
   page.on('pageerror', (error) => errors.push(error.message));
+  if (process.env.WIBER_TOKEN) await page.goto(`/?token=${process.env.WIBER_TOKEN}`);
   const dashboard = new Dashboard(page);
   await dashboard.openConversation('dm:ada:bob', 'ada');
   await dashboard.expectLeader({ leaderAmong: ['n1', 'n2', 'n3'], following: 2 });

@@ -23,7 +23,7 @@ def machines(network: Network, hosts: list[str]) -> list[Machine]:
     """
     made = [Machine(network, f"n{at}", f"10.7.0.1{at}", f"fd07::1{at}", f"fe80::1{at}") for at in range(len(hosts) + 1)]
     nodes = "".join(f"  - {{ id: n{at}, port: 9101, host: {host} }}\n" for at, host in enumerate(hosts, 1))
-    made[0].write("cluster.yaml", f"tls: {{ dir: certs }}\nnodes:\n{nodes}")
+    made[0].write("cluster.yaml", f"insecure: true\ntls: {{ dir: certs }}\nnodes:\n{nodes}")
     made[0].wiber("certs")
     for machine in made[1:]:
         shutil.copytree(made[0].etc, machine.etc, dirs_exist_ok=True)
