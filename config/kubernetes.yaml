@@ -42,6 +42,7 @@ spec:
   # A Job cannot be changed, so it must be gone before this file is applied with another image.
   ttlSecondsAfterFinished: 0
   template:
+    metadata: { labels: { app: wiber-certs } }
     spec:
       restartPolicy: OnFailure
       serviceAccountName: wiber-certs

@@ -138,6 +138,8 @@ upgrade() {
 # test_as_released COMMIT: runs the commit's unchanged library tests against today's libraries and nodes.
 test_as_released() {
   local sdk=$root/target/upgrade/tests-$1/node/sdk
+  # CHANGELOG.md tells the users of these releases to set the two variables.
+  local -x WIBER_INSECURE=true WIBER_APP_RECOVERY_NEEDS_HISTORY=false
   need_npm
   need_django
   need_library_tools

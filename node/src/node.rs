@@ -76,10 +76,10 @@ pub(crate) async fn run(
         (ports.nats_websocket, nats::Transport::WebSocket),
     ];
     let open = listeners.iter().filter(|(listener, _)| listener.is_some());
-    limits.clients = limits.clients.div_ceil(1 + open.count());
+    let index_files = limits.divide_clients(1 + open.count());
     for (listener, transport) in listeners {
         if let Some(listener) = listener {
-            let gate = Gate::for_clients(access.for_nats(), broker.clone(), limits.clients, limits.spare);
+            let gate = Gate::for_clients(access.for_nats(), broker.clone(), limits.clients, index_files);
             let listener = Listener::from_socket(listener, &nats_host)?;
             runtime::spawn(port.clone().serve(listener, gate, transport));
         }
@@ -119,7 +119,7 @@ pub(crate) async fn run(
     let clients = Clients::new(broker.session(Rights::none()), LAG_RECORDS);
     runtime::spawn(line::serve(
         listener,
-        Gate::for_clients(access.clone(), broker.clone(), limits.clients, limits.spare),
+        Gate::for_clients(access.clone(), broker.clone(), limits.clients, index_files),
         clients.clone(),
         ended.clone(),
     ));

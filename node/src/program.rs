@@ -150,6 +150,7 @@ fn prepare(
     let false_clock = system_clock(args);
     let clock: Arc<dyn Clock> = false_clock.clone();
     let (folder, aside) = open_folder(args, &spec, &config, clock.wall_us())?;
+    wiber_net::data_root::keep_out_of_git(&args.data_root, Some(&args.id));
     let mut rng = rand::rng();
     let identity = Identity::load_or_create(&folder.identity_path(), &args.id, &mut rng, &OsFiles)?;
     check_cluster(&file, &identity, &folder)?;
@@ -366,7 +367,7 @@ fn expected_cluster(
     let Some(id) = known.read()?.filter(|_| identity.cluster_id.is_none()) else {
         return Ok(None);
     };
-    let expected = ExpectedCluster::Remembered(id, known.path.clone());
+    let expected = ExpectedCluster::Remembered(id, known.data_root.clone());
     anyhow::ensure!(file.nodes.len() > 1, expected.refusal());
     Ok(Some(expected))
 }

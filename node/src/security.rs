@@ -28,7 +28,7 @@ pub(crate) use wiber_net::tls::NO_TLS_ALERT;
 
 pub(crate) use self::{
     certificate::OWN_CERTIFICATE_LIFETIME,
-    gate::{Caller, Gate, PortRequirements, TLS_START},
+    gate::{Caller, Gate, IndexFiles, PortRequirements, TLS_START},
     probes::{SIGNATURE_BYTES, SignedProbes},
     transport::TlsTransport,
     users::Login,

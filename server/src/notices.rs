@@ -1,7 +1,7 @@
 //! Warns about two problems that only the gateway can notice: its own certificates are about to expire, or a new
 //! cluster has replaced the known cluster.
 //!
-//! If all nodes start with empty folders, they cannot detect that an earlier cluster existed. So the gateway stores the
+//! If all nodes start with empty data roots, they cannot detect that an earlier cluster existed. So the gateway stores the
 //! cluster's id in two files: one in its data root, and one beside `cluster.yaml`. The second file survives a missing
 //! volume and a wrong `--data-root`. A failed write is ignored, because either folder can be read-only.
 
@@ -38,7 +38,7 @@ impl Notices {
             https,
             files: [
                 config.with_file_name(format!(".{name}.last-cluster")),
-                data_root.join(".last-cluster"),
+                data_root.join(wiber_net::data_root::LAST_CLUSTER_FILE),
             ],
             replaced: Mutex::default(),
         })

@@ -137,6 +137,7 @@ pub(crate) fn run(options: &BackupOptions) -> anyhow::Result<()> {
         !io::stdout().is_terminal(),
         usage_error("a backup is binary data: name a file, or send stdout to a file or a pipe")
     );
+    crate::output::close_stdout_to_others();
     runtime::block_on(async {
         let header = download(&nodes, &mut io::stdout().lock()).await?;
         report_backup_time(&nodes, &header).await;

@@ -156,6 +156,7 @@ async fn export(client: &Client, person: Option<&str>) -> anyhow::Result<()> {
     if let Some(person) = person {
         output::warn(&format!("the export has only what {person} can see"));
     }
+    output::close_stdout_to_others();
     let mut text = format!("{}\n", wiber_import::START_LINE);
     let mut after = None;
     loop {

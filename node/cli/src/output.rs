@@ -5,7 +5,12 @@
 
 use std::{
     ffi::OsStr,
+    fs::{File, Permissions},
     io::{self, IsTerminal as _, Write as _},
+    os::{
+        fd::AsFd as _,
+        unix::fs::{MetadataExt as _, PermissionsExt as _},
+    },
 };
 
 use anyhow::Context as _;
@@ -15,6 +20,21 @@ use crate::grid::Style;
 /// Whether stdout is a terminal that understands escape sequences.
 pub(crate) fn on_terminal() -> bool {
     io::stdout().is_terminal() && !is_set("TERM", |term| term == "dumb")
+}
+
+/// If stdout is a file, takes all permissions on it from the accounts that are neither its owner nor in its group.
+pub(crate) fn close_stdout_to_others() {
+    let close = || {
+        let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        let found = file.metadata()?;
+        if found.is_file() && found.mode() & 0o007 != 0 {
+            file.set_permissions(Permissions::from_mode(found.mode() & !0o007))?;
+        }
+        io::Result::Ok(())
+    };
+    if let Err(error) = close() {
+        warn(&format!("cannot close the output to other accounts: {error}"));
+    }
 }
 
 /// Returns the style for stdout: colours on a terminal, unless `NO_COLOR` is set (<https://no-color.org>).

@@ -74,7 +74,6 @@ impl DataDir {
     ) -> Result<Self, DataDirError> {
         let path = data_root.join(id);
         fs::create_dir_all(&path).map_err(|e| error_with_path(&path, "cannot create", &e))?;
-        data_root::keep_out_of_git(data_root, Some(id));
         data_root::close_to_others(&path);
         let holder = LockHolder {
             pid: std::process::id(),

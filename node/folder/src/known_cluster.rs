@@ -8,31 +8,42 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use wiber_net::data_root::LAST_CLUSTER_FILE;
 use wiber_protocol::ids::ClusterId;
 
 use crate::atomic_file::{AtomicFiles as _, OsFiles};
 
 pub struct KnownCluster {
-    pub path: PathBuf,
+    pub data_root: PathBuf,
+    path: PathBuf,
+}
+
+/// A damaged file still says that there was a cluster, and gives the id 0.
+fn read_id(path: &Path) -> io::Result<Option<ClusterId>> {
+    let parse = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).trim().parse();
+    Ok(OsFiles
+        .read(path)?
+        .map(|bytes| parse(bytes).unwrap_or(ClusterId(0))))
 }
 
 impl KnownCluster {
     pub fn of_node(data_root: &Path, id: &str) -> Self {
         Self {
+            data_root: data_root.to_owned(),
             path: data_root.join(format!("{id}.cluster")),
         }
     }
 
-    /// Returns `None` if the node has been in no cluster. A damaged file still says that it has, and gives the id 0.
+    /// Returns the cluster that the node has been in, or else the last one of a gateway with this data root.
     pub fn read(&self) -> io::Result<Option<ClusterId>> {
-        let parse = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).trim().parse();
-        Ok(OsFiles
-            .read(&self.path)?
-            .map(|bytes| parse(bytes).unwrap_or(ClusterId(0))))
+        match read_id(&self.path)? {
+            None => read_id(&self.data_root.join(LAST_CLUSTER_FILE)),
+            own => Ok(own),
+        }
     }
 
     pub fn write(&self, cluster: ClusterId) -> io::Result<()> {
-        if self.read()? == Some(cluster) {
+        if read_id(&self.path)? == Some(cluster) {
             return Ok(());
         }
         OsFiles.replace(&self.path, format!("{cluster}\n").as_bytes())

@@ -118,6 +118,7 @@ pub fn restore(
             drop(fs::remove_dir(folder));
         }
     })?;
+    wiber_net::data_root::keep_out_of_git(data_root, Some(&own.id));
     let mut set_aside = Vec::new();
     for old in &mut locked {
         set_aside.extend(

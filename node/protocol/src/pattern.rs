@@ -10,7 +10,10 @@
 mod map;
 
 pub use self::map::PatternMap;
-use crate::topic_op::CONVERSATION_PREFIX;
+
+/// The name prefix of conversation topics. Such a topic gets its own settings with its first message, so the
+/// cluster-wide `retention` does not apply to it.
+pub const CONVERSATION_PREFIX: &str = "dm:";
 
 /// A topic name or a topic pattern, as a single word.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -12,16 +12,15 @@
 mod compat;
 
 pub use self::compat::{Setting, TopicOp, TopicSettings};
-pub use crate::settings::{Discard, MAX_DESCRIPTION_BYTES};
 use crate::{
     codec::Compact,
     settings::{TopicPolicy, Values},
     wire, wire_with,
 };
-
-/// The name prefix of conversation topics. Such a topic gets its own settings with its first message, so the
-/// cluster-wide `retention` does not apply to it.
-pub const CONVERSATION_PREFIX: &str = "dm:";
+pub use crate::{
+    pattern::CONVERSATION_PREFIX,
+    settings::{Discard, MAX_DESCRIPTION_BYTES},
+};
 
 /// A change to a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -314,7 +314,7 @@ describe("the library for pages", { skip: isOlder }, () => {
     await becomes(() => [texts(thread), thread.getSnapshot().canSend], [["live"], false]);
     for (const name of ["", `#${ada}`, "\ud800", "x".repeat(1_000_000), "a b", "dm:bob:max", "room.>"])
       assert((await device.open(name)).getSnapshot().denied, name.slice(0, 20));
-    await site.backend.addParticipant(channel, ada, { history: "all" });
+    await site.backend.addParticipant(channel, ada, { allow: ["sub", "pub", "hst"], history: "all" });
     await becomes(
       () => [texts(thread), thread.getSnapshot().canSend, stateOf(device)],
       [[1, "live"], true, "connected"],

@@ -53,6 +53,7 @@ class Handler(BaseHTTPRequestHandler):
         is_banned = any(word in json.dumps(asked["data"]) for word in self.server.banned)
         self.send_response(403 if is_banned else self.server.status)
         self.send_header("content-length", str(len(self.server.body)))
+        self.send_header("x-sloppy ", "a space before the colon,\r\n and a folded line")
         self.end_headers()
         self.wfile.write(self.server.body)
 
@@ -165,7 +166,7 @@ def test_the_check_trusts_only_a_known_certificate(
 def test_the_check_trusts_a_self_signed_certificate_that_it_is_given(
     own_node: Nodes, start: Start, tmp_path: Path, backend: Backend
 ) -> None:
-    request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=a -addext subjectAltName=IP:127.0.0.1"
+    request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=127.0.0.1"
     for name in "own", "other":
         words = [*request.split(), "-keyout", f"{name}.key", "-out", f"{name}.pem"]
         subprocess.run(["openssl", *words], cwd=tmp_path, check=True, capture_output=True)
@@ -178,9 +179,11 @@ def test_the_check_trusts_a_self_signed_certificate_that_it_is_given(
 
 
 def test_a_closed_connection_fails_no_check_and_a_page_with_403_is_final_and_counted(
-    gateway: Gateway, backend: Backend
+    gateway: Gateway, backend: Backend, tmp_path: Path
 ) -> None:
     ada = User(gateway, "ada")
+    for name in "secret", "check.secret":
+        assert (tmp_path / name).stat().st_mode & 0o007 == 0
     for backend.drops in 0, 1:
         assert "offset" in ada.send(TALK, f"after {backend.drops}")
     for backend.body in b"<h1>CSRF verification failed</h1>", b"{}":

@@ -103,7 +103,7 @@ pub(super) async fn handle(
         // Filter the finished text, so that the rule covers every metric.
         let lines = page.text.split_inclusive('\n');
         lines
-            .filter(|line| !names_chat(line, |name| report.is_room(name)))
+            .filter(|line| !names_conversation(line) && !names_room(line, |name| report.is_room(name)))
             .collect::<String>()
     });
     match rendered.await {
@@ -116,13 +116,19 @@ pub(super) async fn handle(
     }
 }
 
-/// Whether a series is about a conversation or a room, or about a topic such as `dead.dm:ada:bob.push` that names one.
-fn names_chat(line: &str, is_room: impl Fn(&str) -> bool) -> bool {
+/// Whether a line contains a conversation's name, also within a name such as `dead.dm:ada:bob.push`.
+fn names_conversation(line: &str) -> bool {
+    line.match_indices(CONVERSATION_PREFIX)
+        .any(|(at, _)| !line[..at].ends_with(char::is_alphanumeric))
+}
+
+/// Whether a series is about a room, or about its dead letters or results.
+fn names_room(line: &str, is_room: impl Fn(&str) -> bool) -> bool {
     let Some(mut topic) = topic_label(line) else {
         return false;
     };
     loop {
-        if topic.starts_with(CONVERSATION_PREFIX) || is_room(&topic) {
+        if is_room(&topic) {
             return true;
         }
         let of_results = topic.strip_prefix(RESULTS_PREFIX);

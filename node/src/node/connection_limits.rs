@@ -1,6 +1,8 @@
 //! The maximum number of connections on each port. The limits leave enough file descriptors for the node's own work: a
 //! node that cannot open the next file of its log stores no more messages.
 
+use crate::security::IndexFiles;
+
 /// The number of file descriptors that are kept for the node's own work: up to 64 log segments that are being read, 24
 /// connections that are being refused, and about 30 other files and sockets. The rest is spare. The files that the index
 /// keeps open grow with the log, so they lower the number of clients instead.
@@ -28,6 +30,15 @@ pub(crate) struct ConnectionLimits {
 }
 
 impl ConnectionLimits {
+    /// Makes `clients` the limit of each of `ports` ports, and returns how the index lowers it.
+    pub(crate) fn divide_clients(&mut self, ports: usize) -> IndexFiles {
+        self.clients = self.clients.div_ceil(ports);
+        IndexFiles {
+            spare: self.spare,
+            ports,
+        }
+    }
+
     /// Returns the limits for a process that may open `open_files` files and connections.
     pub(crate) fn new(open_files: usize) -> Self {
         let free = open_files - RESERVED_FILE_DESCRIPTORS.min(open_files / 2);

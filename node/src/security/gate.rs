@@ -60,8 +60,7 @@ pub struct Gate {
     access: Access,
     broker: Arc<Broker>,
     limit: usize,
-    /// How many files the index may keep open before they lower `limit`.
-    spare_descriptors: usize,
+    index_files: IndexFiles,
     pending: PendingLogins,
     refusal_logged: Mutex<LogInterval>,
 }
@@ -189,10 +188,23 @@ impl Caller {
     }
 }
 
+/// How the open files of the index lower a port's limit of connections.
+#[derive(Clone, Copy)]
+pub(crate) struct IndexFiles {
+    /// This many files lower no limit.
+    pub spare: usize,
+    /// This many ports share the others.
+    pub ports: usize,
+}
+
 impl Gate {
     /// Creates the gate of a port that has up to `limit` connections at once.
     pub(crate) fn new(access: Access, broker: Arc<Broker>, limit: usize) -> Arc<Self> {
-        Self::for_clients(access, broker, limit, usize::MAX)
+        let index_files = IndexFiles {
+            spare: usize::MAX,
+            ports: 1,
+        };
+        Self::for_clients(access, broker, limit, index_files)
     }
 
     /// Like [`Self::new`], for a port whose connections give way to the open files of the index.
@@ -200,14 +212,14 @@ impl Gate {
         access: Access,
         broker: Arc<Broker>,
         limit: usize,
-        spare_descriptors: usize,
+        index_files: IndexFiles,
     ) -> Arc<Self> {
         let pending = PendingLogins::new((limit / 2).clamp(1, MAX_PENDING));
         Arc::new(Self {
             access,
             broker,
             limit,
-            spare_descriptors,
+            index_files,
             pending,
             refusal_logged: Mutex::default(),
         })
@@ -230,9 +242,11 @@ impl Gate {
     pub(crate) fn descriptors_of_index(self: &Arc<Self>) -> impl Fn() -> usize + use<> {
         let gate = self.clone();
         move || {
+            let IndexFiles { spare, ports } = gate.index_files;
             gate.broker
                 .open_index_files()
-                .saturating_sub(gate.spare_descriptors)
+                .saturating_sub(spare)
+                .div_ceil(ports)
         }
     }
 

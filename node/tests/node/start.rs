@@ -169,7 +169,7 @@ fn a_node_whose_folder_is_missing_founds_no_new_cluster() {
         }
         if count == 1 {
             let mut command = real_node_command("n1", &cluster.config(), &cluster.data_root());
-            assert_refused(&mut command, &["has been in the cluster", "n1.cluster"]);
+            assert_refused(&mut command, &["has been in the cluster", "`*.cluster`"]);
         } else {
             (0..count).for_each(|at| cluster.start_node(at));
             cluster.await_log_line(0, "has been in the cluster");

@@ -32,8 +32,26 @@ pub fn web_config(roots: Vec<CertificateDer<'static>>) -> io::Result<ClientConfi
     Ok(config)
 }
 
+/// Returns whether the subject of `certificate` has `name` as its common name (RFC 5280, section 4.1.2.6).
+fn has_common_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
+    /// The object identifier 2.5.4.3 in DER. The tag and the length of the text follow it.
+    const COMMON_NAME: &[u8] = &[0x06, 0x03, 0x55, 0x04, 0x03];
+    let is_name = |part: &[u8]| match part.strip_prefix(COMMON_NAME) {
+        Some([_, length, text @ ..]) => {
+            usize::from(*length) == name.len() && text.eq_ignore_ascii_case(name.as_bytes())
+        }
+        _ => false,
+    };
+    webpki::EndEntityCert::try_from(certificate).is_ok_and(|parsed| {
+        parsed
+            .subject()
+            .windows(COMMON_NAME.len() + 2 + name.len())
+            .any(is_name)
+    })
+}
+
 /// Also accepts a server whose own certificate is one of the roots. `openssl req -x509` marks its certificate as a CA,
-/// which `webpki` refuses for a server.
+/// which `webpki` refuses for a server. If such a certificate has no `subjectAltName`, its common name counts.
 #[derive(Debug)]
 struct Verifier {
     usual: Arc<WebPkiServerVerifier>,
@@ -49,7 +67,7 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self.usual.verify_server_cert(own, intermediates, name, ocsp, now) {
+        let verdict = match self.usual.verify_server_cert(own, intermediates, name, ocsp, now) {
             // `webpki` has checked the certificate's dates before it finds this fault.
             Err(Error::InvalidCertificate(CertificateError::Other(fault)))
                 if fault.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) =>
@@ -57,7 +75,19 @@ impl ServerCertVerifier for Verifier {
                 if !self.roots.contains(own) {
                     return Err(CertificateError::UnknownIssuer.into());
                 }
-                verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
+                verify_server_name(&ParsedCertificate::try_from(own)?, name)
+                    .map(|()| ServerCertVerified::assertion())
+            }
+            other => other,
+        };
+        match verdict {
+            // The name is checked last, so the certificate is otherwise valid.
+            Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+                presented, ..
+            })) if presented.is_empty()
+                && self.roots.contains(own)
+                && has_common_name(own, &name.to_str()) =>
+            {
                 Ok(ServerCertVerified::assertion())
             }
             other => other,

@@ -38,6 +38,9 @@ impl Keys {
             if before.as_ref() != Some(&bytes) {
                 let (keys, counts) = parse(&bytes).map_err(|error| format!("{name}: {error}"))?;
                 *shared.write() = keys;
+                if KeyFile::parse(&bytes).is_ok_and(|file| !file.secrets.is_empty()) {
+                    wiber_net::data_root::close_to_others(&path);
+                }
                 tracing::info!("loaded {counts} for users' tokens from {name}");
             }
             last_loaded.set(Some(bytes));

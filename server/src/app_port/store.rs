@@ -88,6 +88,8 @@ pub(super) struct Store {
     places: [Semaphore; 2],
     pub room_followers: RoomFollowers,
     logged: Mutex<LogInterval>,
+    /// For the check's refusals without JSON, which no other failure must hide.
+    page_logged: Mutex<LogInterval>,
 }
 
 impl Store {
@@ -112,6 +114,7 @@ impl Store {
             headroom: Mutex::default(),
             room_followers: RoomFollowers::default(),
             logged: Mutex::default(),
+            page_logged: Mutex::default(),
         }
     }
 

@@ -183,7 +183,11 @@ impl Claims {
             "`sub` has 1 to 244 bytes and no control characters"
         } else if is_early && start_ms >= end_ms {
             "`iat` or `nbf` is after the token's end; they count seconds"
-        } else if claims.info().is_some_and(|info| info.len() > MAX_INFO_BYTES) {
+        } else if claims
+            .info
+            .as_ref()
+            .is_some_and(|info| info.counted_bytes() > MAX_INFO_BYTES)
+        {
             "`info` has at most 1024 bytes"
         } else if claims
             .info()

@@ -56,7 +56,6 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .errors(&[409, 504, 507])
 }
 
-/// Reads a key that takes any JSON value. `null` counts as missing.
 #[derive(Serialize, JsonSchema)]
 struct RoomData {
     /// Up to 1 KiB. `null` for none.

@@ -19,7 +19,7 @@ use super::{
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the code from [`Keyring::new_opening_code`] works.
-const OPENING_CODE_LIFETIME: Duration = Duration::from_mins(5);
+const OPENING_CODE_LIFETIME: Duration = Duration::from_mins(1);
 
 /// The rights of a valid token: its role, and a signal for its revocation.
 #[derive(Clone)]

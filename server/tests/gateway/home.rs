@@ -128,6 +128,16 @@ impl TestGateway {
         self.cluster.data_root().join(id)
     }
 
+    /// Deletes the folder of the only node, and the files that keep it from founding a new cluster.
+    pub(crate) fn forget_cluster(&self) {
+        fs::remove_dir_all(self.node_folder("n1")).unwrap();
+        for name in ["n1.cluster", ".last-cluster"] {
+            wait_for(name, TIMEOUT, || {
+                fs::remove_file(self.cluster.data_root().join(name)).ok()
+            });
+        }
+    }
+
     /// Returns the standard error of a node that a gateway has started.
     pub(crate) fn node_stderr(&self, id: &str) -> String {
         fs::read_to_string(self.node_folder(id).join("logs/start.err")).unwrap()

@@ -1,7 +1,5 @@
 //! Tests that a client of each socket and stream can detect a replaced cluster, deleted records and a dead connection.
 
-use std::fs;
-
 use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
 
@@ -67,7 +65,7 @@ fn another_cluster_sends_no_record() {
     }
 
     home.post("/cluster/node/n1/kill", "");
-    fs::remove_dir_all(home.node_folder("n1")).unwrap();
+    home.forget_cluster();
     home.start_cluster();
     publish(&home, "fresh", 3);
     paths.insert(0, format!("/live/records/t?after=999999&cluster={cluster}"));

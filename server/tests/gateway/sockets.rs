@@ -120,7 +120,7 @@ fn sockets_close_when_the_cluster_is_recreated() {
     assert!(records.text().contains("connected"));
 
     home.post("/cluster/node/n1/kill", "");
-    fs::remove_dir_all(home.node_folder("n1")).unwrap();
+    home.forget_cluster();
     home.start_cluster();
     while !records
         .text()

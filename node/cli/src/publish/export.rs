@@ -57,6 +57,7 @@ pub(crate) fn run(options: &ExportOptions) -> anyhow::Result<()> {
 }
 
 async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
+    crate::output::close_stdout_to_others();
     // Ask the leader first, because a follower's list can lack the newest topics.
     let client = topic::client(topic::leader_first(nodes.to_vec()).await);
     let (mut is_whole, mut records) = (true, 0);

@@ -110,8 +110,6 @@ pub(super) async fn run_keeper(binary: &Path, options: &UpOptions) -> anyhow::Re
         }
         command
             .env("WIBER_BIND", "127.0.0.1")
-            // A test uses WIBER_URL without a token, also beside a port for users.
-            .env(wiber_net::login::INSECURE_VARIABLE, "true")
             .stderr(File::create(folder.join(GATEWAY_LOG))?);
         anyhow::Ok((lock, command.spawn()?))
     };
@@ -164,7 +162,11 @@ async fn announce(
         } else if let Some(own) = line.strip_prefix("Wiber for users: ")
             && let Some(file) = options.gateway.app_secret(folder)?
         {
-            app = format!("WIBER_APP_URL={own}\nWIBER_APP_SECRET_FILE={}\n", file.display());
+            app = format!(
+                "WIBER_APP_URL={own}\nWIBER_APP_SECRET_FILE={}\nWIBER_TOKEN_FILE={}\n",
+                file.display(),
+                folder.join("operate.token").display()
+            );
         } else if line.starts_with(gateway::READY_LINE_PREFIX) {
             let list = |of: fn(&NodeEntry) -> Option<String>| {
                 nodes.iter().filter_map(of).collect::<Vec<_>>().join(",")

@@ -13,10 +13,14 @@ const GATEWAYS: &str = include_str!("../../../../config/kubernetes-app.yaml");
 const MANUAL: &str = include_str!("../../../../docs/operate/kubernetes.md");
 const SIZING: &str = include_str!("../../../../docs/reference/performance.md");
 
-fn object(kind: &str) -> Value {
-    let mut all =
+fn objects(kind: &str) -> impl Iterator<Item = Value> {
+    let all =
         serde_yaml::Deserializer::from_str(MANIFESTS).map(|text| Value::deserialize(text).expect("YAML"));
-    all.find(|object| object["kind"] == kind).expect("an object")
+    all.filter(move |object| object["kind"] == kind)
+}
+
+fn object(kind: &str) -> Value {
+    objects(kind).next().expect("an object")
 }
 
 /// Fails if `object` has a key that is not listed in `allowed`.
@@ -34,8 +38,8 @@ fn assert_only_keys(object: &Value, allowed: &str) {
 /// the standard does not restrict. It also checks the fields that the standard requires.
 #[test]
 fn the_pods_are_restricted() {
-    for kind in ["StatefulSet", "Deployment", "Job"] {
-        check_restricted(&object(kind)["spec"]["template"]);
+    for owner in ["StatefulSet", "Deployment", "Job"].into_iter().flat_map(objects) {
+        check_restricted(&owner["spec"]["template"]);
     }
     let gateways = serde_yaml::Deserializer::from_str(GATEWAYS).next().unwrap();
     check_restricted(&Value::deserialize(gateways).unwrap()["spec"]["template"]);
@@ -59,7 +63,7 @@ fn check_restricted(template: &Value) {
     let (pod, context) = (&template["spec"], &template["spec"]["securityContext"]);
     assert_only_keys(
         pod,
-        "automountServiceAccountToken enableServiceLinks restartPolicy securityContext affinity topologySpreadConstraints containers volumes",
+        "automountServiceAccountToken serviceAccountName enableServiceLinks restartPolicy securityContext affinity topologySpreadConstraints containers volumes",
     );
     assert_only_keys(context, "runAsNonRoot seccompProfile fsGroup fsGroupChangePolicy");
     assert_eq!(context["runAsNonRoot"], true);

@@ -232,3 +232,22 @@ fn adding_a_participant_again_keeps_the_options_that_are_left_out() {
         assert_eq!(row["history"], "all");
     }
 }
+
+#[test]
+fn other_accounts_cannot_read_an_export_or_a_backup_that_a_shell_has_created() {
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+
+    let cluster = Cluster::start(1);
+    cluster.ok("dm send ada bob hi");
+    for words in [["chats", "export"], ["export", ">"], ["backup", "-"]] {
+        let file = std::fs::File::create(cluster.path("output")).unwrap();
+        file.set_permissions(std::fs::Permissions::from_mode(0o644))
+            .unwrap();
+        assert!(cluster.command(&words).stdout(file).status().unwrap().success());
+        assert_eq!(
+            cluster.path("output").metadata().unwrap().mode() & 0o777,
+            0o640,
+            "{words:?}"
+        );
+    }
+}

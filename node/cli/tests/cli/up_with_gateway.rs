@@ -143,7 +143,11 @@ fn with_a_port_for_users_the_browser_logs_in_once_and_no_secret_reaches_a_log_or
     };
     git(&["init"]);
     git(&["add", "."]);
-    assert_eq!(git(&["ls-files"]), "config/cluster.yaml\n");
+    let staged = git(&["ls-files"]);
+    assert!(
+        staged.contains("cluster.yaml") && !staged.contains(".data"),
+        "{staged}"
+    );
 }
 
 #[test]

@@ -33,7 +33,7 @@ impl Json {
     }
 
     fn fits(&self, max_bytes: usize) -> bool {
-        self.as_str().len() <= max_bytes
+        self.counted_bytes() <= max_bytes
             && check_portable(self.as_str().as_bytes()).is_ok()
             && !self.as_str().contains('\n')
     }

@@ -9,8 +9,17 @@ use std::{
     path::Path,
 };
 
+/// The file in which a gateway notes the id of its cluster.
+pub const LAST_CLUSTER_FILE: &str = ".last-cluster";
 /// What the programs keep in a data root, beside the nodes' folders.
-const OWN_FILES: [&str; 5] = ["/*.token", "/*.secret", "/*.cluster", "/*.stopped", "/gateway.*"];
+const OWN_FILES: [&str; 6] = [
+    "/*.token",
+    "/*.secret",
+    "/*.cluster",
+    "/.last-cluster",
+    "/*.stopped",
+    "/gateway.*",
+];
 const OTHERS: u32 = 0o007;
 
 /// Makes git ignore the data root. If that is the project's own folder, git ignores only Wiber's files in it, with the
@@ -52,16 +61,16 @@ fn add_lines(path: &Path, mut lines: Vec<String>) -> io::Result<()> {
         .write_all(text.as_bytes())
 }
 
-/// Takes all permissions on `folder` from the accounts that are neither its owner nor in its group.
-pub fn close_to_others(folder: &Path) {
+/// Takes all permissions on a folder or a file from the accounts that are neither its owner nor in its group.
+pub fn close_to_others(path: &Path) {
     let close = || {
-        let mode = folder.metadata()?.permissions().mode();
+        let mode = path.metadata()?.permissions().mode();
         if mode & OTHERS == 0 {
             return Ok(());
         }
-        fs::set_permissions(folder, Permissions::from_mode(mode & !OTHERS))
+        fs::set_permissions(path, Permissions::from_mode(mode & !OTHERS))
     };
     if let Err(error) = close() {
-        tracing::warn!("cannot close {} to other accounts: {error}", folder.display());
+        tracing::warn!("cannot close {} to other accounts: {error}", path.display());
     }
 }

@@ -61,6 +61,13 @@ const CREATE_NAMESPACES: &str = r#"
 /// to it. So no namespace is left behind if the test process is killed.
 const REMOVE_NAMESPACE_NAMES: &str = r#"for at in $(seq 0 "$2"); do ip netns del "$1-$at"; done"#;
 
+/// Configures nodes that listen beyond loopback without TLS.
+fn open_cluster(count: usize) -> Cluster {
+    let mut cluster = Cluster::with_nodes(count);
+    (0..count).for_each(|at| cluster.set_variable(at, "WIBER_INSECURE", "true"));
+    cluster
+}
+
 struct Machines {
     /// The namespace of the clients, and those of the nodes. Empty if the machines are loopback addresses.
     namespaces: Vec<File>,
@@ -281,7 +288,7 @@ fn machines_are_replaced_added_removed_and_moved_under_load() {
     machines.run_on_client_machine(|| {
         let mut site = MultiMachineCluster {
             machines: &machines,
-            cluster: Cluster::with_nodes(6),
+            cluster: open_cluster(6),
             nodes: vec![0, 1, 2],
         };
         (0..6).for_each(|at| site.move_node(at, 1));
@@ -340,7 +347,7 @@ fn a_member_whose_machine_vanishes_does_not_use_up_the_attempts_of_its_jobs() {
     machines.run_on_client_machine(|| {
         let mut site = MultiMachineCluster {
             machines: &machines,
-            cluster: Cluster::with_nodes(1),
+            cluster: open_cluster(1),
             nodes: vec![0],
         };
         site.move_node(0, 1);

@@ -1,6 +1,11 @@
 //! Posts to the URL of the check.
 
-use std::{error::Error, io, time::Duration};
+use std::{
+    error::Error,
+    io,
+    net::{Ipv4Addr, Ipv6Addr},
+    time::Duration,
+};
 
 use anyhow::{Context as _, anyhow};
 use axum::http::{StatusCode, header};
@@ -21,6 +26,7 @@ const MAX_IDLE_CONNECTIONS: usize = 64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The addresses of a host share this time, so that a dead first one leaves time for the next.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_600);
+const MAX_HEADERS: usize = 1_000;
 /// An answer's body counts as empty if it is larger, or takes longer.
 const MAX_BODY_BYTES: usize = 16 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -28,6 +34,7 @@ const BODY_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) struct Endpoint {
     url: Url,
     client: Client,
+    has_proxy: bool,
     places: Semaphore,
 }
 
@@ -45,7 +52,11 @@ pub(in crate::app_port) fn parse_url(text: &str) -> Result<Url, &'static str> {
 impl Endpoint {
     /// Trusts the system's authorities, or those that `SSL_CERT_FILE` names.
     pub(super) fn new(url: Url, proxy: Option<Url>) -> io::Result<Self> {
-        let roots = rustls_native_certs::load_native_certs().certs;
+        let loaded = rustls_native_certs::load_native_certs();
+        for error in &loaded.errors {
+            tracing::warn!("--app-check: {error}");
+        }
+        let roots = loaded.certs;
         if roots.is_empty() && url.scheme() == "https" {
             return Err(io::Error::other(
                 "--app-check: there is no CA to trust; install ca-certificates, or set SSL_CERT_FILE",
@@ -55,17 +66,28 @@ impl Endpoint {
             .tls_backend_preconfigured(wiber_tls::web_config(roots)?)
             .user_agent(format!("Wiber/{}", wiber_protocol::VERSION))
             .http1_title_case_headers()
+            .http1_max_headers(MAX_HEADERS)
+            .http1_allow_spaces_after_header_name_in_responses(true)
+            .http1_allow_obsolete_multiline_headers_in_responses(true)
+            .http1_ignore_invalid_headers_in_responses(true)
+            // RFC 6761, section 6.3. The hosts file of a container often has only one of the two addresses.
+            .resolve_to_addrs(
+                "localhost",
+                &[(Ipv4Addr::LOCALHOST, 0).into(), (Ipv6Addr::LOCALHOST, 0).into()],
+            )
             .redirect(Policy::none())
             .connect_timeout(CONNECT_TIMEOUT)
             .pool_max_idle_per_host(MAX_IDLE_CONNECTIONS)
             .pool_idle_timeout(IDLE_TIMEOUT)
             .no_proxy();
+        let has_proxy = proxy.is_some();
         if let Some(proxy) = proxy {
             let invalid = |_| io::Error::other("--app-check-proxy: expected a URL such as http://proxy:3128");
             builder = builder.proxy(Proxy::all(proxy).map_err(invalid)?);
         }
         Ok(Self {
             url,
+            has_proxy,
             client: builder.build().map_err(io::Error::other)?,
             places: Semaphore::new(MAX_REQUESTS),
         })
@@ -95,10 +117,10 @@ impl Endpoint {
             answer = send().await;
         }
         let response = answer.map_err(|error| {
-            let step = if error.is_connect() {
-                "cannot connect"
-            } else {
-                "no answer"
+            let step = match error.is_connect() {
+                true if self.has_proxy => "cannot connect through --app-check-proxy",
+                true => "cannot connect",
+                false => "no answer",
             };
             anyhow!("{step}: {}", cause_of(&error))
         })?;

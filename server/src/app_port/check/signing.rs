@@ -33,6 +33,7 @@ impl Secrets {
             let parsed = text.and_then(|text| parse(&text));
             *shared.write() =
                 parsed.map_err(|error| format!("--app-check-secret-file {}: {error}", path.display()))?;
+            wiber_net::data_root::close_to_others(&path);
             Ok(())
         };
         load().map_err(io::Error::other::<String>)?;

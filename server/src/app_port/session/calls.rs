@@ -181,11 +181,12 @@ impl Session {
             }
             "typing" => {
                 let TypingCall { channel, data } = arguments(call)?;
+                let bytes = data.as_ref().map_or(0, Json::counted_bytes);
                 let data = data.as_ref().map_or("{}", Json::as_str);
                 let portable = check_portable(data.as_bytes());
                 if portable == Err(NotPortable::KeyTwice) {
                     return Err(InvalidData::KeyTwice.into());
-                } else if data.len() > MAX_TYPING_BYTES || portable.is_err() {
+                } else if bytes > MAX_TYPING_BYTES || portable.is_err() {
                     return Err(Refusal::over_limit(
                         Cause::Size,
                         "`data` has at most 1024 bytes and 64 levels",

@@ -42,11 +42,15 @@ impl Store {
         let refusal = match verdict {
             Verdict::Accepted => return Ok(Checked::Accepted(until)),
             Verdict::Refused(reason) => Refusal::by_check(Cause::Check, reason),
-            Verdict::RefusedWithPage => self.log_and_refuse(
-                &"the URL of --app-check has answered 403 without JSON, which refuses the message. If the check has \
-                  not decided so, exempt its route from the framework's protection of forms, and from firewalls",
-                Refusal::by_check(Cause::CheckPage, USUAL_REASON.to_owned()),
-            ),
+            Verdict::RefusedWithPage => {
+                if self.page_logged.lock().has_passed(Instant::now()) {
+                    tracing::warn!(
+                        "the URL of --app-check has answered 403 without JSON, which refuses the message. If the check has \
+                         not decided so, exempt its route from the framework's protection of forms, and from firewalls"
+                    );
+                }
+                Refusal::by_check(Cause::CheckPage, USUAL_REASON.to_owned())
+            }
             Verdict::Failed(cause) => self.log_and_refuse(
                 &format_args!("the URL of --app-check: {cause}"),
                 Refusal::CHECK_FAILED,

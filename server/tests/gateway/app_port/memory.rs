@@ -28,7 +28,7 @@ fn one_node_that_is_short_of_memory_stops_new_conversations_and_nothing_else() {
     let mut ada = rig.user("ada", &with_calls());
     wait_for("a send", TIMEOUT, || ada.send(CONVERSATION_TOPIC, "1", "hi").ok());
 
-    limit_memory(&mut rig, "1MiB");
+    limit_memory(&mut rig, "3MiB");
     rig.await_outage(UserOutage::Memory, true);
     wait_for("all nodes know of the shortage", TIMEOUT, || {
         let knows = |at| {
@@ -66,7 +66,7 @@ fn one_node_that_is_short_of_memory_stops_new_conversations_and_nothing_else() {
             .contains("n3 is short of memory")
     );
     let (_, metrics) = rig.home.cluster.get(2, "/metrics").unwrap();
-    for sample in ["wiber_memory_short 1", "wiber_memory_allowed_bytes 1048576"] {
+    for sample in ["wiber_memory_short 1", "wiber_memory_allowed_bytes 2097152"] {
         assert!(metrics.lines().any(|line| line == sample), "{sample}");
     }
 

@@ -110,7 +110,7 @@ impl DiscoveryAction {
 pub enum ExpectedCluster {
     /// `cluster_id` in `cluster.yaml` names it.
     Configured(ClusterId),
-    /// The node has been in it, as this file of the data root says.
+    /// The node has been in it, as this data root says.
     Remembered(ClusterId, std::path::PathBuf),
 }
 
@@ -128,10 +128,11 @@ impl ExpectedCluster {
                  that cluster. Check the volumes and --data-root, or restore a backup. To begin a new, empty cluster, \
                  remove `cluster_id` and restart the nodes"
             ),
-            Self::Remembered(id, file) => format!(
+            Self::Remembered(id, data_root) => format!(
                 "this node has been in the cluster {id}, but its data folder is empty and no other node has that \
-                 cluster. Mount its disk, or restore a backup. To begin a new, empty cluster, delete {} and restart the node",
-                file.display()
+                 cluster. Mount its disk, or restore a backup. To begin a new, empty cluster, delete `*.cluster` and `.last-cluster` \
+                 in {}, and restart the nodes",
+                data_root.display()
             ),
         }
     }

@@ -214,5 +214,9 @@ fn nodes_renew_their_own_certificates_and_the_command_logs_in_by_itself() {
     start(&mut cluster, 1);
     cluster.wait_until_ready();
     cluster.ok("pub t x");
-    assert_eq!(cluster.get(0, "/status").map(|(code, _)| code), Some(401));
+    cluster.expect_failure(
+        "history t --user stranger --password-file certs/time.key",
+        1,
+        "unauthorized",
+    );
 }

@@ -141,8 +141,13 @@ fn rights_hold_with_gateway_as_a_user_of_the_nodes() {
             answer.contains(expected).then_some(())
         });
     };
-    let expect = |request: &str, body: &str, expected: &str| expect_with("", request, body, expected);
     let mut refused = Process::spawn(gateway.env("WIBER_USER", "shop"));
+    expect_with("", "GET /api/cluster", "", "401 Unauthorized");
+    let operator = format!(
+        "\r\nauthorization: Bearer {}",
+        cluster.text_of("data/operate.token").trim()
+    );
+    let expect = |request: &str, body: &str, expected: &str| expect_with(&operator, request, body, expected);
     expect("GET /", "", "The nodes refuse the gateway");
     refused.kill();
     refused.wait();

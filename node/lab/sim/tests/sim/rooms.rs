@@ -55,7 +55,7 @@ fn two_simultaneous_changes_of_different_options_both_hold() {
                 tokio::join!(add(round, "--allow sub"), later);
                 let page = ask(cluster, 0, &format!("ROOM LIST {room}")).await;
                 lost += u64::from(
-                    !list
+                    !page
                         .expect("an answer")
                         .contains(r#""allow":["sub"],"history":"all""#),
                 );
