@@ -43,7 +43,9 @@ class Network:
         self.names: dict[str, list[str]] = {}
         self.delay = 0.0
         run("mount", "-t", "tmpfs", "tmpfs", "/run")
-        for line in ["link add name br0 up type bridge", f"address add {NAME_SERVER}/24 dev br0", "link set lo up"]:
+        # Without an address of its own, a bridge may take that of a new machine, and the others then lose the name server.
+        bridge = "link add name br0 address 02:00:00:00:00:01 up type bridge"
+        for line in [bridge, f"address add {NAME_SERVER}/24 dev br0", "link set lo up"]:
             run("ip", *line.split())
         self.server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self.server.bind((NAME_SERVER, 53))

@@ -120,4 +120,6 @@ class Fleet:
             wait_for(name, lambda: any(text.encode() in of.read_bytes() for of in files("place/**/*") if of.is_file()))
         else:
             url = f"http://127.0.0.1:{self._gateway_port}/api/topics/news/records"
-            wait_for(name, lambda: text.encode() in urllib.request.urlopen(url, timeout=PATIENCE).read())
+            token = wait_for("the gateway's token", (self.folder / "gateway/publish.token").read_text).strip()
+            request = urllib.request.Request(url, headers={"authorization": f"Bearer {token}"})
+            wait_for(name, lambda: text.encode() in urllib.request.urlopen(request, timeout=PATIENCE).read())

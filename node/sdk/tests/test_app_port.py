@@ -27,8 +27,8 @@ class User(SubscriptionEventHandler):  # type: ignore[misc]
 
 
 async def talk(url: str, tls: ssl.SSLContext) -> None:
-    ada, zoe = User(url, tls, "Ada L", False), User(url, tls, "zoë", True)
-    channel = wiber.conversation("zoë", "Ada L")
+    ada, zoe = User(url, tls, "Ada K", False), User(url, tls, "noë", True)
+    channel = wiber.conversation("noë", "Ada K")
     for user in ada, zoe:
         subscription = user.client.new_subscription(channel, events=user)
         await subscription.subscribe()
@@ -36,15 +36,15 @@ async def talk(url: str, tls: ssl.SSLContext) -> None:
         await subscription.ready(PATIENCE)
 
     await zoe.client.publish(channel, b"\xff\0")
-    assert await ada.received.get() == (1, "zoë", "/wA=", "base64")
-    assert await zoe.received.get() == (1, "zoë", b"\xff\0", "binary")
+    assert await ada.received.get() == (1, "noë", "/wA=", "base64")
+    assert await zoe.received.get() == (1, "noë", b"\xff\0", "binary")
 
     await zoe.client.disconnect()
     assert (await ada.client.rpc("send", {"channel": channel, "id": "m", "data": "hi"})).data["offset"] == 2
     await zoe.client.connect()
-    assert await zoe.received.get() == (2, "Ada L", b"hi", "text")
+    assert await zoe.received.get() == (2, "Ada K", b"hi", "text")
     [row] = json.loads((await zoe.client.rpc("conversations", b"")).data)["conversations"]
-    assert (row["with"], row["unread"]) == ("Ada L", 1)
+    assert (row["with"], row["unread"]) == ("Ada K", 1)
     for user in ada, zoe:
         await user.client.disconnect()
 

@@ -107,7 +107,9 @@ def test_a_message_reads_the_same_on_every_way(
 ) -> None:
     (tmp_path / "secret").write_text(SECRET)
     flags = "--bind 127.0.0.1 --port 0 --app-port 0 --app-secret-file secret --app-limit messages=1000,reads=10000"
-    gateway = start(str(BINARIES / "wiber-gateway"), f"--config={shared_node.config}", *flags.split())
+    gateway = start(
+        str(BINARIES / "wiber-gateway"), f"--config={shared_node.config}", *flags.split(), WIBER_INSECURE="true"
+    )
     chat = wiber.Chat(client=client)
     if not channel.startswith("dm:"):
         chat.add_participant(channel, "ada")

@@ -12,8 +12,9 @@ import pytest
 from releases import COMMITS, TODAY, python_library
 
 each_release = pytest.mark.parametrize("version", COMMITS)
-#: The ends of the paths whose types differ from a release on purpose. 0.5.0 alone had looser types here.
-ALLOWED = {"0.5.0": (".enqueued", "Job.enqueue(queue)")}
+#: The ends of the paths whose types differ from a release on purpose. 0.5.0 alone had looser types for the first
+#: two, and the others now also take `None`.
+ALLOWED = {"0.5.0": (".enqueued", "Job.enqueue(queue)", "add_participant(allow)", "add_participant(history)")}
 
 
 def _modules(package: Any) -> Iterator[Any]:

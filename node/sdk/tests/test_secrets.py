@@ -118,7 +118,11 @@ def off_loopback(folder: Path) -> None:
     (folder / "certs/user-shop.password").write_text(SECRET)
     users = "users:\n" + nodes.wiber("certs", "--user", "shop").replace("publish: []", "publish: [own]")
     for keys, hosts, expected in [
-        (users + "insecure: true\ntrust_loopback: true", [OWN, FAR], ["sent unencrypted", "stored in own", "lacks the right"]),
+        (
+            users + "insecure: true\ntrust_loopback: true",
+            [OWN, FAR],
+            ["sent unencrypted", "stored in own", "lacks the right"],
+        ),
         (users + "tls: { dir: certs, trust_loopback: true }", [FAR], ["not sent without TLS"]),
         (users + "tls: { dir: certs, optional: true }", [FAR], ["without a login", "stored in other"]),
         ("insecure: true", [FAR], ["this node has no users"]),

@@ -31,6 +31,20 @@ ALLOWED = (
     # unstable module, and no library function accepts or returns it. The fields that were already released are still
     # checked.
     "wiber_client::protocol::status::NodeStatus is exhaustive",
+    # CHANGELOG.md has these breaks of 0.7.0.
+    "wiber.messages.chat.Chat.aadd_participant: Parameter default was changed",
+    "wiber_client::Client has pub async fn add_participant ",
+    *(
+        f"wiber_client::protocol::{name} "
+        for name in (
+            "call_lines::parse",
+            "chat::call_lines::parse",
+            "chat::data::parse_portable_json",
+            "config::ConfigFile is exhaustive,",
+            "config::TlsEntry is exhaustive,",
+            "config::TlsEntry has pub trust_loopback",
+        )
+    ),
 )
 #: The further differences that are allowed from one release.
 ALLOWED_FROM: dict[str, tuple[str, ...]] = {

@@ -5,6 +5,7 @@ use std::{
     net::SocketAddr,
     path::Path,
     process::Command,
+    sync::Once,
 };
 
 use wiber_api::role::UserRole;
@@ -90,6 +91,11 @@ pub(crate) fn announce_tokens(heading: &str, links: &str) {
         // An error is ignored, because standard error may be closed.
         let _ = writeln!(io::stderr(), "{heading}{links}");
     } else {
-        tracing::info!("to log in, `wiber-gateway --show-tokens` with the same --data-root prints the links");
+        static HINT: Once = Once::new();
+        HINT.call_once(|| {
+            tracing::info!(
+                "to log in, `wiber-gateway --show-tokens` with the same --data-root prints the links"
+            )
+        });
     }
 }

@@ -60,7 +60,7 @@ fn contents(dir: &Path) -> anyhow::Result<BTreeMap<String, String>> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if !name.starts_with('.') {
+        if !name.starts_with('.') && entry.path().is_file() {
             all.insert(name, BASE64.encode(&fs::read(entry.path())?));
         }
     }
