@@ -174,7 +174,8 @@ excused() {
 released_typescript_tests() {
   local titles
   titles=$(excused "$1" typescript | sed 's/[][\\.*+?^$(){}|/]/\\&/g' | paste -sd '|' -)
-  (cd "$1/../.." && PATH="$binaries:$PATH" node --test --test-skip-pattern "^($titles)\$" "${@:2}" node/sdk/build/*.test.mjs)
+  # A pattern that matches an empty title would skip every test.
+  (cd "$1/../.." && PATH="$binaries:$PATH" node --test --test-skip-pattern "^(${titles:-no title})\$" "${@:2}" node/sdk/build/*.test.mjs)
 }
 
 # Two files are no tests of the libraries: `test_manual.py` installs the release's packages by its manual, and
@@ -190,7 +191,8 @@ released_django_tests() { WIBER_FRAMEWORKS=1 released_pytest "$1" tests/test_dja
 released_pytest() {
   local skipped
   skipped=$(excused "$1" python | sed 's|^|--deselect=tests/|')
-  (cd "$1" && WIBER_BINARIES=$binaries WIBER_DRIVER=$programs/examples/scenario-driver \
+  # With GIT_DIR, the tests can unpack earlier releases although they run below target/.
+  (GIT_DIR=$(git rev-parse --absolute-git-dir) && export GIT_DIR && cd "$1" && WIBER_BINARIES=$binaries WIBER_DRIVER=$programs/examples/scenario-driver \
     pytest --quiet -p no:cacheprovider --rootdir . $skipped "${@:2}")
 }
 

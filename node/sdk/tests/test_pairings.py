@@ -35,7 +35,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
         (folder / name).mkdir()
     (folder / "node_modules/@types").symlink_to(SDK / "node_modules/@types")
     (folder / "node_modules/wiber").symlink_to(folder / "typescript")
-    subprocess.run([SDK / "node_modules/.bin/tsc", "--project", folder / "typescript"], check=True)
+    subprocess.run([SDK / "node_modules/.bin/tsc", "--noCheck", "--project", folder / "typescript"], check=True)
     shutil.copy(SDK / "build/pairing.mjs", folder / "build")
     return folder
 
