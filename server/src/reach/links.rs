@@ -95,7 +95,7 @@ pub(crate) fn announce_tokens(heading: &str, links: &str) {
         HINT.call_once(|| {
             tracing::info!(
                 "to log in, `wiber-gateway --show-tokens` with the same --data-root prints the links"
-            )
+            );
         });
     }
 }
