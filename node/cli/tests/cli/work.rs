@@ -177,7 +177,9 @@ fn a_result_waits_for_room_and_a_tombstone_stays_one() {
 fn a_job_ends_with_its_killed_worker_and_a_hung_one_reports_its_stderr() {
     let cluster = Cluster::start(1);
     cluster.ok("pub jobs hangs");
-    let first = worker(&cluster, "--max-deliveries 2", "mkfifo open; sleep 600 > open");
+    // The worker registers a job with its reaper just after the start, and before it writes the job's input.
+    let script = "cat > /dev/null; mkfifo open; sleep 600 > open";
+    let first = worker(&cluster, "--max-deliveries 2", script);
     let pipe = wait_for("the job runs", TIMEOUT, || {
         fs::File::open(cluster.path("open")).ok()
     });

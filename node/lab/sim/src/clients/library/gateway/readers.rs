@@ -49,9 +49,8 @@ impl Watched {
 
 impl Socket<'_> {
     fn open(&mut self) -> Reader {
-        // `*` matches the first conversation, and every other topic of one part.
         let subscribe = if self.is_pattern {
-            Subscribe::new("*").start(SubscribeStart::After(self.last.1))
+            Subscribe::new(">").start(SubscribeStart::After(self.last.1))
         } else {
             Subscribe::new(CONVERSATIONS[self.at]).start(SubscribeStart::From(self.last.0 + 1))
         };
