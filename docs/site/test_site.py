@@ -40,6 +40,7 @@ def test_links_follow_the_moved_pages_and_code_stays(tmp_path: Path) -> None:
     (tmp_path / "README.md").write_text("[a.md](docs/start/a.md#x) [licence](LICENSE)")
     (tmp_path / "LICENSE").write_text("MIT")
     (tmp_path / "ARCHITECTURE.md").touch()
+    (tmp_path / "CHANGELOG.md").touch()
     (tmp_path / "docs/start/a.md").write_text(f"# Title\n[start](../../README.md)\n{code}")
     pages.prepare(tmp_path, out := tmp_path / "out")
     assert (out / "index.md").read_text() == "[Title](start/a.md#x) [licence](files/LICENSE.txt)"
