@@ -264,7 +264,8 @@ fn repair(
 /// `aside` is where `--rebuild` has moved the old data folder.
 fn log_unusual_start(clock: &FalseClock, aside: Option<&std::path::Path>) {
     if let Some(injected) = clock.injected_fault() {
-        let (skew_ms, drift_ppm) = (injected.skew_ms, injected.drift_ppm);
+        let skew_ms = injected.skew_ms;
+        let drift_ppm = injected.drift_ppm;
         tracing::warn!(target: "clock", "clock fault injected: {skew_ms:+} ms, {drift_ppm:+} ppm");
     }
     if let Some(aside) = aside {
