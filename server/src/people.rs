@@ -6,7 +6,7 @@ mod lookup;
 mod presence;
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, VecDeque},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
@@ -27,13 +27,13 @@ use wiber_protocol::{
         calls::{Call, Reply},
         people::Removal,
         requests::UnreadQuery,
-        rooms::ParticipantPage,
+        rooms::{ParticipantPage, RoomChange},
     },
     denial,
     gateway::UserOutage,
 };
 
-use self::presence::{NoticeKind, Presence};
+use self::presence::{NoticeKind, Presence, Seat};
 pub(crate) use self::{lookup::PresenceLookup, presence::SocketIdentity};
 
 /// Changes to presence are batched for this long.
@@ -70,6 +70,25 @@ pub(crate) enum Event<'a> {
         who: &'a SocketIdentity,
         data: &'a str,
     },
+    /// A block hides a present socket from the user `viewer`, or its end shows that socket again.
+    Visibility {
+        channel: &'a str,
+        who: &'a SocketIdentity,
+        viewer: &'a str,
+        is_visible: bool,
+    },
+}
+
+impl<'a> From<&'a (Seat, NoticeKind)> for Event<'a> {
+    fn from((seat, kind): &'a (Seat, NoticeKind)) -> Self {
+        let channel = &*seat.channel;
+        let who = &*seat.who;
+        match kind {
+            NoticeKind::Join => Event::Join { channel, who },
+            NoticeKind::Leave => Event::Leave { channel, who },
+            NoticeKind::Typing(data) => Event::Typing { channel, who, data },
+        }
+    }
 }
 
 /// The result of `People::admit`: proof that a user's token was issued after the user's last removal.
@@ -123,6 +142,8 @@ struct Shared {
     /// Why the last request for news has failed, if it has.
     failure: Mutex<Option<CallError>>,
     presence: Mutex<Presence>,
+    /// The notices that were taken from `presence`, and that the sink has yet to get. Lock this before `presence`.
+    untold: Mutex<VecDeque<(Seat, NoticeKind)>>,
     presence_changed: Notify,
     presence_caught_up: Notify,
 }
@@ -160,7 +181,7 @@ impl Drop for PresenceGuard {
 type Sink = Arc<dyn Fn(Event<'_>) + Send + Sync>;
 
 impl People {
-    /// Starts the tasks. Only these tasks call `sink`, and they hold no lock during the call. `sink` must not block.
+    /// Starts the tasks. Only these tasks call `sink`, which may use [`People`], and must not block.
     pub(crate) fn start(
         client: Client,
         witness: Witness,
@@ -175,6 +196,7 @@ impl People {
             follows_news: watch::Sender::new(false),
             news_index: watch::Sender::new(0),
             presence: Mutex::new(Presence::new(rand::random())),
+            untold: Mutex::default(),
             presence_changed: Notify::new(),
             presence_caught_up: Notify::new(),
         });
@@ -355,8 +377,58 @@ impl Shared {
         if page.lost {
             tracing::warn!("this gateway has missed news of conversations; its users will list them again");
         }
-        sink(Event::News(page));
+        let is_block = |change: &RoomChange| matches!(change, RoomChange::Block { .. });
+        if page.events.iter().any(|event| is_block(&event.change)) {
+            self.dispatch_with_blocks(page, sink);
+        } else {
+            sink(Event::News(page));
+        }
         self.news_index.send_replace(page.next.log_index);
+    }
+
+    /// A blocked person hears nothing of the blocker. So the blocker's sockets leave just before a block takes effect, and
+    /// join just after its end.
+    fn dispatch_with_blocks(&self, page: &NewsPage, sink: &Sink) {
+        let mut untold = self.untold.lock();
+        let mut presence = self.presence.lock();
+        untold.extend(presence.take_notices());
+        let mut changes = Vec::new();
+        for event in &page.events {
+            if let RoomChange::Block {
+                blocker,
+                blocked,
+                holds,
+            } = &event.change
+            {
+                let present = presence.present_in(&event.topic).into_iter();
+                let sockets = present.filter(|who| who.user == **blocker);
+                changes.extend(sockets.map(|who| (&event.topic, who, blocked, !holds)));
+            }
+        }
+        drop(presence);
+        let tell = |wanted: bool| {
+            for (channel, who, viewer, is_visible) in changes.iter().filter(|change| change.3 == wanted) {
+                sink(Event::Visibility {
+                    channel,
+                    who,
+                    viewer,
+                    is_visible: *is_visible,
+                });
+            }
+        };
+        // The block would swallow an earlier leave that still waits.
+        for notice in untold.drain(..) {
+            sink((&notice).into());
+        }
+        tell(false);
+        sink(Event::News(page));
+        tell(true);
+    }
+
+    /// Passes the oldest notice to `sink`. Returns whether there was one.
+    fn dispatch_notice(&self, sink: &Sink) -> bool {
+        let mut untold = self.untold.lock();
+        untold.pop_front().map(|notice| sink((&notice).into())).is_some()
     }
 
     async fn exchange_presence(self: Arc<Self>, sink: Sink) {
@@ -367,14 +439,8 @@ impl Shared {
             if now >= next_round && self.send_presence(&mut relay, now) {
                 next_round = now + BATCH_INTERVAL;
             }
-            let notices = self.presence.lock().take_notices();
-            for (seat, kind) in &notices {
-                let (channel, who) = (&*seat.channel, &*seat.who);
-                sink(match kind {
-                    NoticeKind::Join => Event::Join { channel, who },
-                    NoticeKind::Leave => Event::Leave { channel, who },
-                    NoticeKind::Typing(data) => Event::Typing { channel, who, data },
-                });
+            self.untold.lock().extend(self.presence.lock().take_notices());
+            while self.dispatch_notice(&sink) {
                 tokio::task::consume_budget().await;
             }
             // This follows the notices, so that the first users get no joins of those who were present before them.

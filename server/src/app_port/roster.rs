@@ -208,22 +208,17 @@ impl Roster {
 
     /// Forwards an event from any gateway to the affected sockets of this gateway.
     pub(super) fn dispatch_event(&self, store: &Store, event: &Event<'_>) {
-        let visitor = |who| JoinOrLeave {
-            info: Some(client_info(who)),
-        };
         match *event {
-            Event::Join { channel, who } => {
-                self.push(channel, WantedEvents::Joins, who, || {
-                    PushEvent::Join(visitor(who))
-                });
-            }
-            Event::Leave { channel, who } => {
-                self.push(channel, WantedEvents::Joins, who, || {
-                    PushEvent::Leave(visitor(who))
-                });
-            }
+            Event::Join { channel, who } => self.push_move(channel, who, None, true),
+            Event::Leave { channel, who } => self.push_move(channel, who, None, false),
+            Event::Visibility {
+                channel,
+                who,
+                viewer,
+                is_visible,
+            } => self.push_move(channel, who, Some(viewer), is_visible),
             Event::Typing { channel, who, data } => {
-                self.push(channel, WantedEvents::Typing, who, || {
+                self.push(channel, WantedEvents::Typing, who, None, || {
                     PushEvent::Pub(Publication {
                         data: to_embeddable_json(data),
                         info: Some(client_info(who)),
@@ -314,13 +309,26 @@ impl Roster {
         }
     }
 
+    /// Posts that `who` has joined or left.
+    fn push_move(&self, channel: &str, who: &SocketIdentity, viewer: Option<&str>, has_joined: bool) {
+        self.push(channel, WantedEvents::Joins, who, viewer, || {
+            let info = Some(client_info(who));
+            if has_joined {
+                PushEvent::Join(JoinOrLeave { info })
+            } else {
+                PushEvent::Leave(JoinOrLeave { info })
+            }
+        });
+    }
+
     /// Posts an event that `cause` has caused, and encodes it at most once for each codec. A socket does not get its own
-    /// typing.
+    /// typing. With `viewer`, only that user gets the event.
     fn push(
         &self,
         channel: &str,
         hears: WantedEvents,
         cause: &SocketIdentity,
+        viewer: Option<&str>,
         event: impl Fn() -> PushEvent,
     ) {
         let (channels, mut frames) = (self.channels.lock(), [None, None]);
@@ -329,6 +337,7 @@ impl Roster {
         };
         for (_, each) in listeners.range((hears, 0, 0)..) {
             if (hears != WantedEvents::Typing || cause.client != each.who.client)
+                && viewer.is_none_or(|viewer| each.who.user == viewer)
                 && each.hears_of(&cause.user)
             {
                 let (mailbox, codec) = (&each.mailbox, each.mailbox.codec);

@@ -216,6 +216,29 @@ fn a_blocked_person_cannot_write_in_any_spelling_and_sees_no_presence_or_receipt
 }
 
 #[test]
+fn a_blocker_leaves_for_the_blocked_person_and_returns_after_the_block() {
+    let rig = Rig::new(&[]);
+    let [mut ada, mut bob] = ["ada", "bob"].map(|name| rig.user(name, &with_calls()));
+    let asked = json!({"channel": CONVERSATION_TOPIC, "join_leave": true});
+    bob.ask("subscribe", &asked).unwrap();
+    let mut next_move_of_ada = || {
+        loop {
+            let push = bob.next_push();
+            let is_of_ada = |kind: &&str| push[*kind]["info"]["user"] == "ada";
+            if let Some(kind) = ["join", "leave"].into_iter().find(is_of_ada) {
+                return kind;
+            }
+        }
+    };
+    ada.subscribe(CONVERSATION_TOPIC).unwrap();
+    assert_eq!(next_move_of_ada(), "join");
+    for (call, expected) in [("block", "leave"), ("unblock", "join")] {
+        ada.call(call, &json!({"user": "bob"})).unwrap();
+        assert_eq!(next_move_of_ada(), expected);
+    }
+}
+
+#[test]
 fn a_deleted_message_is_replaced_by_its_notice_and_gets_no_second_life() {
     let rig = Rig::new(&[]);
     let [mut ada, mut bob] = ["ada", "bob"].map(|name| rig.user(name, &with_calls()));
