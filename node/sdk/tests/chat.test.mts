@@ -176,6 +176,10 @@ describe("a chat", { skip: isOlder }, () => {
     for (const changed of [true, false]) assert.equal(await chat.removeParticipant("z1", "Ada L"), changed);
     for (const person of ["Ada L", "bob"]) await assert.rejects(chat.send("z1", person, "let me in"), NotPermitted);
     await assert.rejects(chat.participants("nowhere"), { name: "Refused", code: "not_a_room" });
+
+    for (const _ of ["first", "repeated"]) await chat.deleteRoom("z1");
+    assert.deepEqual([(await chat.messages("z1")).messages, await chat.conversation("z1", "bob")], [[], null]);
+    await assert.rejects(chat.deleteRoom("nowhere"), { name: "Refused", code: "not_a_room" });
   });
 
   test("a blocked person cannot write", async () => {

@@ -244,6 +244,11 @@ def test_only_a_participant_with_the_right_writes_in_a_room(chat: wiber.Chat) ->
             chat.send("team", person, "let me in")
     assert code_of(lambda: chat.participants("nowhere")) == "not_a_room"
 
+    for _ in range(2):
+        chat.delete_room("team")
+    assert (chat.messages("team").messages, chat.conversation("team", "bob")) == ([], None)
+    assert code_of(lambda: chat.delete_room("nowhere")) == "not_a_room"
+
 
 def test_a_blocked_person_cannot_write(chat: wiber.Chat) -> None:
     async def talk(topic: str) -> None:

@@ -262,6 +262,14 @@ class Chat:
     remove_participant = blocking(aremove_participant)
 
     @on_loop
+    async def adelete_room(self, room: str) -> None:
+        """Deletes a room with its messages, its data and its list of participants. Refuses any other topic."""
+        await self.aroom_data(room)
+        await self._change(line("TOPIC", one_topic(room), delete=True, id=new_id()))
+
+    delete_room = blocking(adelete_room)
+
+    @on_loop
     async def aparticipants(self, room: str, *, after: str | None = None, limit: int = 100) -> ParticipantPage:
         """Returns up to 1,000 of a room's participants, sorted by name."""
         command = line(

@@ -245,6 +245,12 @@ export class Chat {
     return this.#hasChanged("ROOM REMOVE", oneTopic(room), named(person));
   }
 
+  /** Deletes a room with its messages, its data and its list of participants. Refuses any other topic. */
+  async deleteRoom(room: string): Promise<void> {
+    await this.roomData(room);
+    await this.#change(line(["TOPIC", oneTopic(room)], { delete: true, id: newId() }));
+  }
+
   /** Returns up to 1,000 of a room's participants, sorted by name. `count` is the number on all pages. */
   async participants(room: string, options: PageOptions = {}): Promise<Page<Participant> & { count: number }> {
     const where = paging(options, named);
