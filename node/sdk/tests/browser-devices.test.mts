@@ -1,5 +1,6 @@
 /**
- * Devices act at random through lost connections, kills, kicks, expiry and restores, and each must end equal to a new one.
+ * Devices act at random through closed tabs, sign-outs, lost connections, kills, kicks, expiry and restores. Each must end
+ * equal to a new one, and what they have shown as done must be done.
  * `WIBER_DEVICE_SEEDS=2..20` tries other seeds.
  */
 
@@ -9,40 +10,13 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { NotPermitted, Refused } from "wiber";
 import { conversation, type Row, type Thread } from "wiber/browser";
 import { type Device, eventually, FakeStorage, Site } from "./devices.mjs";
-import { isOlder } from "./support.mjs";
+import { Dice } from "./dice.mjs";
+import { Promises } from "./promises.mjs";
+import { isOlder, until } from "./support.mjs";
 
 const PEOPLE = ["ada", "bob", "cy d"];
 const ROOMS = ["team", "brief"];
 const STEPS = 150;
-
-class Dice {
-  #state: number;
-
-  constructor(seed: number) {
-    this.#state = Math.imul(seed, 0x9e3779b9) | 1;
-  }
-
-  /** Xorshift. */
-  below(limit: number): number {
-    this.#state ^= this.#state << 13;
-    this.#state ^= this.#state >>> 17;
-    this.#state ^= this.#state << 5;
-    return (this.#state >>> 8) % limit;
-  }
-
-  pick<Item>(items: readonly Item[]): Item {
-    return items[this.below(Math.max(items.length, 1))] as Item;
-  }
-
-  /** Runs one of the actions, by their weights. */
-  run(actions: [number, () => unknown][]): unknown {
-    let roll = this.below(actions.reduce((sum, [weight]) => sum + weight, 0));
-    for (const [weight, action] of actions) {
-      roll -= weight;
-      if (roll < 0) return action();
-    }
-  }
-}
 
 const channelsOf = (user: string) => [
   ...ROOMS,
@@ -78,10 +52,10 @@ class Tab {
       const people = row?.room ? participants : [];
       threads.push({ channel: thread.channel, messages, quiet, denied, canSend, blocked, people });
     }
-    const { rows, unread, loaded, unsent } = this.device.chat.list.getSnapshot();
+    const { rows, unread, loaded, unsent, pending } = this.device.chat.list.getSnapshot();
     assert(loaded);
     assert.deepEqual(
-      unsent.filter(({ error }) => !error),
+      [...unsent, ...pending].filter(({ error }) => !error),
       [],
     );
     return { threads, unread, rows: rows.map((row) => this.#withoutUntold(row)) };
@@ -121,7 +95,18 @@ class Run {
     const text = `text ${this.#count++}`;
     const reopen = () => {
       thread.close();
-      tab.threads[at] = device.chat.open(channel, { quiet: true, around: dice.pick([undefined, any]) });
+      tab.threads[at] = device.chat.open(channel, { quiet: true, around: dice.pick([undefined, any, "unread"]) });
+    };
+    const tabsOfUser = this.tabs.filter((each) => each.user === user);
+    const closeAll = () => {
+      for (const each of tabsOfUser) each.device.chat.close();
+      for (const each of tabsOfUser) each.load();
+    };
+    const signOut = async () => {
+      device.chat.signOut();
+      await until(() => tabsOfUser.every((each) => each.device.chat.connection.getSnapshot().user === undefined));
+      assert.equal(tab.storage.length, 0);
+      closeAll();
     };
     await dice.run([
       [40, () => void thread.send(text)],
@@ -129,6 +114,7 @@ class Run {
       [8, () => void thread.edit(own, dice.pick([text, { text }]))],
       [16, () => void thread.react(any, dice.pick(["👍", "！", "+"]), dice.below(3) > 0)],
       [5, () => void thread.remove(own)],
+      [2, () => void thread.report(any, text)],
       [8, () => thread.markRead(any)],
       [
         4,
@@ -141,6 +127,8 @@ class Run {
       [2, () => void dice.pick([thread.retry, thread.discard])(dice.pick(unsent)?.id ?? "")],
       [3, reopen],
       [2, () => tab.load()],
+      [1, closeAll],
+      [1, signOut],
       [4, () => device.cut()],
       [2, () => Object.assign(device, { isDeaf: true })],
       [14, () => device.mend()],
@@ -203,6 +191,18 @@ class Run {
 const [first = 1, last = first] = (process.env.WIBER_DEVICE_SEEDS ?? "1").split("..").map(Number);
 
 for (let seed = first; seed <= last; seed++) {
+  test(`what tabs have shown as done is done, with the seed ${seed}`, { skip: isOlder }, async (t) => {
+    const site = new Site({ limits: "reads=1000,messages=1000", lowestPort: 6_300 });
+    t.after(() => site.end());
+    await site.start();
+    const promises = await Promises.begin(site, new Dice(seed));
+    for (const node of ["n1", "n2", "n3"]) {
+      await Promise.all([promises.play(STEPS), site.restart(node)]);
+      await promises.check();
+    }
+    assert.equal(promises.checkedKinds.size, 9, `only ${[...promises.checkedKinds]} were checked`);
+  });
+
   test(`devices end equal to a new one, with the seed ${seed}`, { skip: isOlder }, async (t) => {
     const site = new Site({ limits: "reads=1000,conversations=1000", lowestPort: 6_300 });
     t.after(() => site.end());

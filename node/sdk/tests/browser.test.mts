@@ -1,16 +1,16 @@
 /** Tests `wiber/browser` and `wiber/react` in Node. `end2end/tests/chat.spec.ts` uses them in a browser. */
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { after, afterEach, before, describe, test } from "node:test";
 import { createElement } from "react";
 import { renderToString } from "react-dom/server";
-import { type Chat, connect, conversation, otherOf, type Thread } from "wiber/browser";
+import { Message } from "wiber";
+import { type Chat, connect, conversation, hasRead, type ListSnapshot, otherOf } from "wiber/browser";
 import { useConnection, useList, useThread } from "wiber/react";
-import { becomes, type Device, FakeStorage, Site } from "./devices.mjs";
-import { isOlder, until } from "./support.mjs";
+import { becomes, type Device, FakeStorage, range, Site, texts } from "./devices.mjs";
+import { isOlder, Program, until } from "./support.mjs";
 
-const texts = (thread: Thread) => thread.getSnapshot().messages.map(({ data }) => data);
-const range = (first: number, last: number) => Array.from({ length: last - first + 1 }, (_, at) => first + at);
 const stateOf = (device: Device) => device.chat.connection.getSnapshot().state;
 
 const Page = ({ chat }: { chat: Chat }) =>
@@ -22,6 +22,17 @@ test("rendering on a server asks for no token, and opens no socket", () => {
     getToken: () => assert.fail("a token was fetched"),
   });
   assert.equal(renderToString(createElement(Page, { chat })), "connecting false 0");
+});
+
+test("the library imports only ES modules of its own, and centrifuge", () => {
+  const files = new Set([import.meta.resolve("wiber/browser")]);
+  for (const file of files) {
+    for (const [, name = ""] of readFileSync(new URL(file), "utf8").matchAll(/ from "(.*)";$/gm)) {
+      if (name !== "centrifuge") files.add(new URL(name, file).href);
+      assert.match(name, /^centrifuge$|^\.\/.*\.mjs$/);
+    }
+  }
+  assert(files.size > 10);
 });
 
 test("a conversation's name tells the other person", () => {
@@ -38,22 +49,8 @@ describe("the library for pages", { skip: isOlder }, () => {
   afterEach(() => site.closeDevices());
   after(() => site.end());
 
-  let rooms = 0;
-  /** Returns a new room whose n-th message has the data n, and the names of two new people who have read it. */
-  async function newRoom(messages = 0) {
-    const channel = `room.${++rooms}`;
-    const [ada, bob] = [`ada${rooms}`, `bob${rooms}`];
-    const lines = [
-      { type: "room", channel },
-      ...[ada, bob].map((user) => ({ type: "participant", channel, user })),
-      ...range(1, messages).map((data) => ({ type: "message", channel, user: bob, time: 1e12, data })),
-    ];
-    await site.backend.importChats(lines);
-    return { channel, ada, bob };
-  }
-
   test("changes show at once, and a refused one is taken back with its reason", async () => {
-    const { channel, ada, bob } = await newRoom(1);
+    const { channel, ada, bob } = await site.newRoom(1);
     const device = site.device(ada);
     const thread = await device.open(channel);
     const sending = thread.send("hi");
@@ -88,7 +85,7 @@ describe("the library for pages", { skip: isOlder }, () => {
   });
 
   test("a message that is too large holds up neither the socket nor later messages, also after a reload", async () => {
-    const { channel, ada } = await newRoom();
+    const { channel, ada } = await site.newRoom();
     const storage = new FakeStorage();
     const offline = site.device(ada, { storage, user: ada }, false);
     for (const data of ["x".repeat(300_000), "x".repeat(1_000_000), "small"])
@@ -109,7 +106,7 @@ describe("the library for pages", { skip: isOlder }, () => {
   });
 
   test("only markRead sends a receipt", async () => {
-    const { channel, ada, bob } = await newRoom(1);
+    const { channel, ada, bob } = await site.newRoom(1);
     const [device, other] = [site.device(ada), await site.device(bob).open(channel)];
     const thread = await device.open(channel);
     for (const text of ["a", "b", "c"]) await other.send(text);
@@ -126,7 +123,7 @@ describe("the library for pages", { skip: isOlder }, () => {
   });
 
   test("others see who is there and who types, and get quiet messages on request", async () => {
-    const { channel, ada, bob } = await newRoom();
+    const { channel, ada, bob } = await site.newRoom();
     const watching = await site.device(ada).open(channel, { quiet: true });
     const writing = await site.device(bob).open(channel);
     await becomes(() => [watching.getSnapshot().present, writing.getSnapshot().present], [[bob], [ada]]);
@@ -143,11 +140,11 @@ describe("the library for pages", { skip: isOlder }, () => {
   });
 
   test("a failed request for a token is repeated, and another user's token is never used", async () => {
-    const { channel, ada, bob } = await newRoom();
-    const answers = [() => Promise.reject(new Error("no backend")), () => "<h1>502 Bad Gateway</h1>"];
+    const { channel, ada, bob } = await site.newRoom();
+    const answers = [() => Promise.reject(new Error("no backend")), () => "<h1>502</h1>", () => "", () => undefined];
     let signedIn = ada;
     const storage = new FakeStorage();
-    const device = site.device(ada, { storage, getToken: () => answers.shift()?.() ?? site.token(signedIn) });
+    const device = site.device(ada, { storage, getToken: () => (answers.shift() ?? (() => site.token(signedIn)))() });
     const thread = device.chat.open(channel);
     await thread.send("written before the first token");
 
@@ -170,7 +167,7 @@ describe("the library for pages", { skip: isOlder }, () => {
   });
 
   test("what tabs have left is stored once and in order, although its answers were lost", async () => {
-    const { channel, ada } = await newRoom();
+    const { channel, ada } = await site.newRoom();
     const storage = new FakeStorage();
     const tabs = [site.device(ada, { storage }), site.device(ada, { storage })];
     const threads = await Promise.all(tabs.map((tab) => tab.open(channel)));
@@ -184,7 +181,7 @@ describe("the library for pages", { skip: isOlder }, () => {
   });
 
   test("what is written while nobody is signed in goes to no later user", async () => {
-    const { channel, bob } = await newRoom();
+    const { channel, bob } = await site.newRoom();
     let token: string | null = null;
     const { chat } = site.device(bob, { getToken: () => token });
     const thread = chat.open(channel);
@@ -197,7 +194,7 @@ describe("the library for pages", { skip: isOlder }, () => {
   });
 
   test("the changes of a chat keep their order, and a hidden chat still has its row", async () => {
-    const { channel, ada } = await newRoom();
+    const { channel, ada } = await site.newRoom();
     await site.backend.setRoomData(channel, "Title");
     const device = site.device(ada);
     const thread = await device.open(channel);
@@ -216,7 +213,7 @@ describe("the library for pages", { skip: isOlder }, () => {
   });
 
   test("on a slow link, a page gets smaller, and the record of a message confirms it", async () => {
-    const { channel, ada } = await newRoom(60);
+    const { channel, ada } = await site.newRoom(60);
     const device = site.device(ada, { timeout: 1_000 });
     device.isLate = (frame) => frame.length > 3_000 || frame.includes('"duplicate"');
     const thread = await device.open(channel);
@@ -225,20 +222,24 @@ describe("the library for pages", { skip: isOlder }, () => {
     assert.deepEqual(texts(thread).slice(-3), [60, "large", "small"]);
   });
 
-  test("a storage that is full or damaged stops no message", async (t) => {
+  test("a storage that is full or damaged stops no change, and the page learns of it", async (t) => {
     const warn = t.mock.method(console, "warn", () => undefined);
-    const { channel, ada } = await newRoom();
+    const { channel, ada } = await site.newRoom();
     const storage = new FakeStorage();
     storage.setItem(`wiber:unsent:"${ada}":1`, "{");
     storage.setItem = () => assert.fail("the storage is full");
     const thread = await site.device(ada, { storage }).open(channel);
-    await thread.send("hi");
+    const changes = [thread.send("hi"), thread.react(1, "👍")];
+    const { unsent, pending } = thread.getSnapshot();
+    for (const { unsaved } of [...unsent, ...pending]) assert.match(unsaved?.message ?? "", /the storage is full/);
+    assert.equal(unsent.length + pending.length, 2);
+    await Promise.all(changes);
     await becomes(() => texts(thread), ["hi"]);
     assert(warn.mock.callCount() > 0);
   });
 
   test("a message that was written before its chat was emptied is sent, unless a copy may have been deleted", async () => {
-    const { ada, bob } = await newRoom();
+    const { ada, bob } = await site.newRoom();
     const channel = conversation(ada, bob);
     const [careful, unlucky] = [site.device(ada), site.device(ada)];
     const [unsent, stored] = [await careful.open(channel), await unlucky.open(channel)];
@@ -257,7 +258,7 @@ describe("the library for pages", { skip: isOlder }, () => {
   });
 
   test("a thread opens around a message, pages both ways, and keeps at most 1,000 messages", async () => {
-    const { channel, ada, bob } = await newRoom(1_200);
+    const { channel, ada, bob } = await site.newRoom(1_200);
     const device = site.device(ada);
     const thread = await device.open(channel, { around: 100 });
     assert(texts(thread).includes(100) && texts(thread).length === 50);
@@ -286,7 +287,7 @@ describe("the library for pages", { skip: isOlder }, () => {
   });
 
   test("a message that pushes an older one out of its chat does so on the device, too", async () => {
-    const { channel: room, ada, bob } = await newRoom();
+    const { channel: room, ada, bob } = await site.newRoom();
     for (const channel of [room, conversation(ada, bob)]) {
       await site.backend.send(channel, bob, 1);
       await site.wiber("topics", "set", channel, "--max-records=2");
@@ -297,7 +298,7 @@ describe("the library for pages", { skip: isOlder }, () => {
   });
 
   test("large messages bound a thread by their size", async () => {
-    const { channel, ada, bob } = await newRoom();
+    const { channel, ada, bob } = await site.newRoom();
     const thread = await site.device(ada).open(channel);
     for (const _ of range(1, 20)) await site.backend.send(channel, bob, "x".repeat(1_000_000));
     await becomes(() => thread.getSnapshot().messages.map(({ offset }) => offset), range(13, 20));
@@ -306,7 +307,7 @@ describe("the library for pages", { skip: isOlder }, () => {
   });
 
   test("a participant with few rights still gets what they may see, and a bad name only closes its thread", async () => {
-    const { channel, ada, bob } = await newRoom(1);
+    const { channel, ada, bob } = await site.newRoom(1);
     await site.backend.addParticipant(channel, ada, { allow: ["sub"] });
     const device = site.device(ada);
     const thread = await device.open(channel);
@@ -319,6 +320,81 @@ describe("the library for pages", { skip: isOlder }, () => {
       () => [texts(thread), thread.getSnapshot().canSend, stateOf(device)],
       [[1, "live"], true, "connected"],
     );
+  });
+
+  test("a page works without the globals that React Native lacks", async (t) => {
+    const { ada } = await site.newRoom();
+    const script = `
+      import { WebSocket } from "ws";
+      Object.assign(globalThis, { window: globalThis, WebSocket });
+      for (const name of ["crypto", "TextDecoder", "localStorage", "BroadcastChannel", "structuredClone", "navigator"])
+        delete globalThis[name];
+      const { connect, conversation, otherOf } = await import("wiber/browser");
+      const chat = connect({ url: process.env.URL, token: process.env.TOKEN });
+      const channel = conversation("é 100%", "${ada}");
+      await chat.open(channel).send("hi");
+      console.log(otherOf(channel, "${ada}"), "is", chat.connection.getSnapshot().user);
+      chat.signOut();`;
+    const env = { URL: site.url, TOKEN: site.token("é 100%") };
+    const program = new Program(t, ["node", "--input-type=module", "--eval", script], { env });
+    assert.deepEqual([await program.ended(), program.output], [0, "é 100% is é 100%\n"]);
+  });
+
+  test("the list has the cluster's order, also after joins, deletions, imports and simultaneous messages", async () => {
+    const { channel, ada, bob } = await site.newRoom(1);
+    const { backend } = site;
+    const rooms = range(1, 4).map((number) => `${channel}.${number}`);
+    const direct = range(1, 4).map((number) => conversation(ada, `other${number}`));
+    const [room = "", first = "", second = ""] = [rooms[0], ...direct];
+    const { chat } = site.device(ada);
+    const imported = conversation(ada, "imported");
+    const steps = [
+      () => Promise.all(rooms.map((each) => backend.addParticipant(each, ada))),
+      () => backend.send(first, "other1", "above the empty rooms"),
+      () => backend.send(second, "other2", "deleted"),
+      () => backend.deleteMessage(second, 1),
+      () => backend.send(channel, bob, "quiet", { quiet: true }),
+      () => backend.addParticipant(room, ada, { allow: ["sub"] }),
+      () => chat.set(first, { hidden: true }),
+      () => chat.set(first, { hidden: false }),
+      () => site.client.batch([...direct, ...rooms].map((each) => new Message(each, "together"))),
+      () =>
+        backend.importChats([
+          { type: "conversation", channel: imported },
+          { type: "message", channel: imported, time: 1e12, data: "old" },
+        ]),
+    ];
+    for (const step of steps) {
+      await step();
+      const listed = (await backend.conversations(ada)).items.filter((row) => !row.hidden);
+      const expected = listed.map((row) => [row.topic, row.last?.offset]);
+      const look = ({ rows }: ListSnapshot) => rows.map((row) => [row.channel, row.last?.offset]);
+      await becomes(() => look(chat.list.getSnapshot()), expected);
+      const fresh = site.device(ada).chat;
+      await becomes(() => look(fresh.list.getSnapshot()), expected);
+      fresh.close();
+    }
+  });
+
+  test("a newcomer has not read what came before, and a blocked person loses the other's presence", async () => {
+    const { channel, ada, bob } = await site.newRoom(2);
+    const device = site.device(ada);
+    const thread = await device.open(channel);
+    await site.backend.addParticipant(channel, "new");
+    const newcomer = () => thread.getSnapshot().participants.find(({ user }) => user === "new");
+    await becomes(newcomer, { user: "new", read: 0, joined_after: 2 });
+    assert.deepEqual((await device.chat.participants(channel)).at(-1), newcomer());
+    await thread.send("welcome");
+    await site.backend.markRead(channel, "new");
+    await becomes(() => [2, 3, 4].map((offset) => hasRead(newcomer() ?? assert.fail(), offset)), [false, true, false]);
+
+    await device.open(conversation(ada, bob));
+    const bobs = await site.device(bob).open(conversation(ada, bob));
+    await becomes(() => bobs.getSnapshot().present, [ada]);
+    await device.chat.block(bob);
+    await becomes(() => bobs.getSnapshot().present, []);
+    await device.chat.unblock(bob);
+    await becomes(() => bobs.getSnapshot().present, [ada]);
   });
 
   test("a long list loads in parts, and its badge counts all of it", async () => {

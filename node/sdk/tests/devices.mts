@@ -9,7 +9,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { Chat as Backend, Client, userToken } from "wiber";
+import { Chat as Backend, Client, Message, userToken } from "wiber";
 import {
   type Chat,
   type ConnectOptions,
@@ -37,6 +37,9 @@ const CALLS = [
 /** The app port has the place of the first node's NATS port. */
 const APP_PORT_OFFSET = 1_200;
 
+export const range = (first: number, last: number) => Array.from({ length: last - first + 1 }, (_, at) => first + at);
+export const texts = (thread: Thread) => thread.getSnapshot().messages.map(({ data }) => data);
+
 async function isFree(port: number): Promise<boolean> {
   const server = createServer().listen(port, "127.0.0.1");
   const [outcome] = await Promise.allSettled([once(server, "listening")]);
@@ -60,13 +63,14 @@ export class Site {
   port = 0;
   output = "";
   #dashboard = "";
+  #rooms = 0;
   readonly #lowestPort: number;
   #up: ChildProcess | undefined;
   readonly #limits: string;
   readonly #devices = new Set<Device>();
 
   /** Test files run at the same time, so each needs its own `lowestPort`. */
-  constructor({ limits, lowestPort }: { limits: string; lowestPort: 6_000 | 6_300 }) {
+  constructor({ limits, lowestPort }: { limits: string; lowestPort: 6_000 | 6_300 | 6_600 }) {
     this.#lowestPort = lowestPort;
     this.#limits = limits;
   }
@@ -126,12 +130,37 @@ export class Site {
     }
   }
 
+  get url(): string {
+    return `ws://127.0.0.1:${this.port}/connection/websocket`;
+  }
+
   token(user: string): string {
     return userToken(user, readFileSync(join(this.folder, ".data/app.secret")), { calls: CALLS });
   }
 
+  /** Returns a new room whose n-th message has the data n, and the names of two new people who have read it. */
+  async newRoom(messages = 0): Promise<{ channel: string; ada: string; bob: string }> {
+    const channel = `room.${++this.#rooms}`;
+    const ada = `ada${this.#rooms}`;
+    const bob = `bob${this.#rooms}`;
+    await this.backend.importChats([
+      { type: "room", channel },
+      ...[ada, bob].map((user) => ({ type: "participant", channel, user })),
+      ...range(1, messages).map((data) => ({ type: "message", channel, user: bob, time: 1e12, data })),
+    ]);
+    return { channel, ada, bob };
+  }
+
+  /** Stores the numbers from `first` to `last` as messages of `sender`. */
+  async publish(channel: string, sender: string, first: number, last: number): Promise<void> {
+    for (let from = first; from <= last; from += 500) {
+      const numbers = range(from, Math.min(from + 499, last));
+      await this.client.batch(numbers.map((number) => new Message(channel, number, { headers: { sender } })));
+    }
+  }
+
   device(user: string, options: Partial<ConnectOptions> = {}, isOnline = true): Device {
-    const device = new Device(`ws://127.0.0.1:${this.port}/connection/websocket`, isOnline, {
+    const device = new Device(this.url, isOnline, {
       getToken: () => this.token(user),
       ...options,
     });
@@ -156,6 +185,8 @@ export class Device {
   readonly chat: Chat;
   /** All frames that the device has sent. */
   readonly sent: string[] = [];
+  /** All answers and events that have reached it. */
+  readonly received: string[] = [];
   /** While this is true, commands reach the gateway, and nothing comes back. */
   isDeaf = false;
   /** Chooses answers that never arrive. */
@@ -182,10 +213,17 @@ export class Device {
       override emit(event: string | symbol, ...details: unknown[]): boolean {
         if (event !== "message") return super.emit(event, ...details);
         const answers = `${details[0]}`.split("\n").filter((answer) => !device.isDeaf && !device.isLate(answer));
+        device.received.push(...answers);
         return answers.length === 0 || super.emit(event, answers.join("\n"), false);
       }
     }
     this.chat = connect({ url, websocket: Breakable, minReconnectDelay: 20, maxReconnectDelay: 200, ...options });
+  }
+
+  /** Returns the arguments of all calls of this method. */
+  calls(method: string): Record<string, unknown>[] {
+    const commands = this.sent.flatMap((frame) => frame.split("\n")).map((command) => JSON.parse(command));
+    return commands.filter(({ rpc }) => rpc?.method === method).map(({ rpc }) => rpc.data);
   }
 
   cut(): void {

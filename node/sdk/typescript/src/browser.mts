@@ -1,7 +1,8 @@
-/** A chat for pages, on the SDK `centrifuge`. It also runs in Node. */
+/** A chat for pages, on the SDK `centrifuge`. It also runs in React Native and in Node. */
 
 export { connect } from "./browser/chat.mjs";
+export { conversation, otherOf } from "./browser/conversation.mjs";
 export { ChatError, type Problem, type ProblemCode } from "./browser/errors.mjs";
 export { textOf } from "./browser/json.mjs";
+export { hasRead } from "./browser/people.mjs";
 export type * from "./browser/types.mjs";
-export { conversation, otherOf } from "./forms/conversation.js";

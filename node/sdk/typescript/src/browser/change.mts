@@ -3,7 +3,7 @@
 import type { Problem } from "./errors.mjs";
 import { textOf } from "./json.mjs";
 import { withEdit, withReaction } from "./timeline.mjs";
-import type { Message, Row, Unsent } from "./types.mjs";
+import type { Message, Pending, Row, Unsent } from "./types.mjs";
 import type { Calls } from "./wire.mjs";
 
 type Method = "send" | "edit" | "react" | "delete" | "report" | "read" | "set" | "leave" | "block" | "unblock";
@@ -15,7 +15,12 @@ export type Change = Request & {
   time: number;
   /** How often any tab has begun to send it. */
   tries?: number;
+  /** The tab that alone may send it for a while, and since when. */
+  claim?: { tab: string; time: number };
+  /** It was saved by 0.6.0, which did not note for which address. */
+  isOld?: boolean;
   waiting?: Problem;
+  unsaved?: Problem;
   error?: Problem;
   /** The cluster has confirmed it. It stays for a moment, until its record or its news has come, too. */
   isDone?: boolean;
@@ -25,17 +30,16 @@ export type Change = Request & {
 
 export type Send = Change & { method: "send" };
 
-export function unsentOf({ id, channel, time, args, waiting, error }: Send): Unsent {
-  return {
-    id,
-    channel,
-    time,
-    data: args.data,
-    ...(args.quiet && { quiet: true }),
-    ...(waiting && { waiting }),
-    ...(error && { error }),
-  };
+function viewOf({ method, args, id, channel, time, waiting, unsaved, error }: Change): Unsent & Pending {
+  const { seen: _seen, epoch: _epoch, ...given } = args as Record<string, unknown>;
+  const view = { ...given, type: method === "send" ? undefined : method, id, channel, time, waiting, unsaved, error };
+  return Object.fromEntries(Object.entries(view).filter(([, value]) => value !== undefined)) as never;
 }
+
+export const unsentOf = (changes: Change[]): Unsent[] => changes.filter(({ method }) => method === "send").map(viewOf);
+
+export const pendingOf = (changes: Change[]): Pending[] =>
+  changes.filter(({ method, isDone }) => method !== "send" && !isDone).map(viewOf);
 
 export function changedMessages(messages: Message[], change: Change): Message[] {
   const replace = (offset: number, changed: (message: Message) => Message) =>
@@ -53,7 +57,7 @@ export function changedMessages(messages: Message[], change: Change): Message[] 
 }
 
 export function changedRow(row: Row | undefined, change: Change): Row | undefined {
-  if (!row) return row;
+  if (!row || change.error) return row;
   switch (change.method) {
     case "leave":
       return undefined;

@@ -1,35 +1,44 @@
 /** Joins the parts of one user's chat. */
 
-import { conversation } from "../forms/conversation.js";
 import type { Request } from "./change.mjs";
-import { ChatError, optional } from "./errors.mjs";
+import { conversation } from "./conversation.mjs";
+import { optional, problemOf, SIGNED_OUT } from "./errors.mjs";
 import type { Feed } from "./feed.mjs";
 import { Hub } from "./hub.mjs";
 import { copyOf } from "./json.mjs";
 import { Outbox } from "./outbox.mjs";
 import { page } from "./page.mjs";
+import { participantOf } from "./people.mjs";
 import { EMPTY_LIST, Rows } from "./rows.mjs";
 import { defaultStorage, Saved } from "./saved.mjs";
 import { CONNECTING, Socket } from "./socket.mjs";
+import { channelOf } from "./tabs.mjs";
 import { type Parts, prepareThread } from "./thread.mjs";
-import type { Chat, ConnectOptions } from "./types.mjs";
+import type { Chat, ConnectionSnapshot, ConnectOptions } from "./types.mjs";
 import type { News } from "./wire.mjs";
 
 const PAGE_NAMES = 1_000;
+const NOBODY: ConnectionSnapshot = { ...CONNECTING, state: "disconnected", error: problemOf(SIGNED_OUT) };
 
 function followNews({ socket, rows, feeds }: Parts, user: string): void {
-  const subscription = socket.client
+  const catchUp = () => {
+    for (const feed of feeds.values()) feed.catchUp();
+  };
+  socket.news = socket.client
     .newSubscription(`#${user}`, { maxResubscribeDelay: 5_000 })
     .on("subscribed", () => {
       void rows.load();
-      for (const feed of feeds.values()) feed.catchUp();
+      catchUp();
     })
-    .on("unsubscribed", ({ code, reason }) => rows.fail({ code, message: reason }))
+    .on("unsubscribed", ({ code, reason }) => {
+      rows.fail({ code, message: reason });
+      catchUp();
+    })
     .on("publication", ({ data: news }: { data: News }) => {
       rows.hear(news);
       feeds.get(news.channel)?.hear(news);
     });
-  subscription.subscribe();
+  socket.news.subscribe();
 }
 
 async function allPages<Item>(load: (after?: string) => Promise<[Item[], string | null]>): Promise<Item[]> {
@@ -64,13 +73,44 @@ export function connect({ storage, user, ...options }: ConnectOptions): Chat {
     if (user !== undefined) socket.setUser(user);
   };
   const parts: Parts = { hub, socket, outbox, rows, feeds, use };
-  socket.onUser = (name) => {
-    const chosen = storage === undefined ? defaultStorage() : storage;
-    if (chosen) outbox.attach(new Saved(chosen, name));
-    followNews(parts, name);
+  const chosenStorage = storage === undefined ? defaultStorage() : storage;
+  const savedOf = (name: string) => chosenStorage && new Saved(chosenStorage, options.url, name);
+  let owner = user;
+  let tabs: ReturnType<typeof channelOf>;
+
+  const close = () => {
+    hub.close();
+    socket.close();
+    outbox.close();
+    tabs?.close();
+    for (const feed of feeds.values()) for (const follower of feed.followers) follower.endWaits();
+    page.removeEventListener?.("storage", onStorage);
+  };
+  const signOutThisTab = () => {
+    hub.isSignedOut = true;
+    outbox.signOut();
+    close();
+    hub.changed();
+  };
+  const signOutDevice = (name: string) => {
+    const others = channelOf(chosenStorage, options.url, name);
+    others?.postMessage("signed out");
+    others?.close();
+    savedOf(name)?.clear();
   };
 
-  socket.onNobody = () => outbox.dropAll(new ChatError("signed_out", "nobody is signed in"));
+  socket.onUser = (name) => {
+    // A sign-out has come before the first token.
+    if (hub.isSignedOut && owner === undefined) signOutDevice(name);
+    owner ??= name;
+    if (hub.isClosed) return;
+    tabs = channelOf(chosenStorage, options.url, name);
+    if (tabs) tabs.onmessage = signOutThisTab;
+    const saved = savedOf(name);
+    if (saved) outbox.attach(saved);
+    followNews(parts, name);
+  };
+  socket.onNobody = () => outbox.dropAll(SIGNED_OUT);
 
   const add = (request: Request) => {
     use();
@@ -82,7 +122,7 @@ export function connect({ storage, user, ...options }: ConnectOptions): Chat {
   };
   if (page.window || options.websocket) use();
   return {
-    connection: hub.store(CONNECTING, () => ({ ...socket.status }), use),
+    connection: hub.store(CONNECTING, () => ({ ...socket.status }), use, NOBODY),
     list: { ...hub.store(EMPTY_LIST, () => rows.snapshot(), use), more: () => optional(rows.more()) },
     prepare: (channel, threadOptions) => prepareThread(parts, channel, threadOptions),
     open(channel, threadOptions = {}) {
@@ -104,15 +144,14 @@ export function connect({ storage, user, ...options }: ConnectOptions): Chat {
       allPages(async (after) => {
         use();
         const { participants, next_after } = await socket.call("participants", { channel, limit: PAGE_NAMES, after });
-        return [participants.map(({ user: name, read }) => ({ user: name, read })), next_after];
+        return [participants.map(participantOf), next_after];
       }),
+    discard: (id) => outbox.discard(id),
     reconnect: () => socket.reconnect(),
-    close() {
-      hub.close();
-      socket.close();
-      outbox.close();
-      for (const feed of feeds.values()) for (const follower of feed.followers) follower.endWaits();
-      page.removeEventListener?.("storage", onStorage);
+    close,
+    signOut() {
+      signOutThisTab();
+      if (owner !== undefined) signOutDevice(owner);
     },
   };
 }

@@ -6,10 +6,11 @@
  * - `limit`: the message is too large, or another limit is reached.
  * - `invalid`: an argument is wrong, or the message is gone.
  * - `unsupported`: the gateway does not offer this.
- * - `uncertain`: the chat was restored or emptied, and the message may have been stored before.
+ * - `uncertain`: the message may have been stored before. Its chat was restored or emptied, or 0.6.0 has saved it.
  * - `busy`, `offline`: the library tries again by itself.
  * - `signed_out`: there is no valid token of this user.
- * - `closed`: the chat was closed, or the message was discarded.
+ * - `closed`: the chat was closed, or the change was discarded.
+ * - `storage`: the change cannot be saved.
  */
 export type ProblemCode =
   | "refused"
@@ -21,7 +22,8 @@ export type ProblemCode =
   | "busy"
   | "offline"
   | "signed_out"
-  | "closed";
+  | "closed"
+  | "storage";
 
 export interface Problem {
   code: ProblemCode;
@@ -38,6 +40,8 @@ export class ChatError extends Error implements Problem {
     this.code = code;
   }
 }
+
+export const SIGNED_OUT = new ChatError("signed_out", "nobody is signed in");
 
 const FINAL_CODES: Record<number, ProblemCode> = {
   103: "denied",

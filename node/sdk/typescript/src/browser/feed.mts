@@ -6,14 +6,19 @@ import type { Hub } from "./hub.mjs";
 import { byteLength } from "./json.mjs";
 import type { Outbox } from "./outbox.mjs";
 import { People } from "./people.mjs";
+import type { Rows } from "./rows.mjs";
 import type { Socket } from "./socket.mjs";
 import type { News, Publication } from "./wire.mjs";
 
 const MAX_CHANNEL_BYTES = 249;
+/** After more missed records than this, threads load their messages anew instead. */
+const MAX_RECOVERED = 300;
 const DENIED = 103;
 const RIGHT_LOST = 2000;
 
 export interface Follower {
+  /** False if the user may not read the history. The thread then has only what arrives while it is open. */
+  readonly hasHistory: boolean;
   receive(record: Publication): void;
   /** Messages may have gone without a record. After a `gap`, records may be missing, too. */
   refresh(cause?: "gap"): void;
@@ -32,6 +37,8 @@ export class Feed {
   /** The first offset that the user may see. */
   start = 1;
   epoch: string | undefined;
+  /** The chat's newest offset when the subscription began. */
+  newest = 0;
   #end = 0;
   #subscription: Subscription | undefined;
   #hasPresence = false;
@@ -42,12 +49,15 @@ export class Feed {
   readonly #outbox: Outbox;
   readonly #channel: string;
 
-  constructor({ hub, socket, outbox }: { hub: Hub; socket: Socket; outbox: Outbox }, channel: string) {
+  constructor(
+    { hub, socket, outbox, rows }: { hub: Hub; socket: Socket; outbox: Outbox; rows: Rows },
+    channel: string,
+  ) {
     this.#outbox = outbox;
     this.#hub = hub;
     this.#socket = socket;
     this.#channel = channel;
-    this.people = new People(hub, socket, channel);
+    this.people = new People(hub, socket, channel, () => rows.get(channel, []));
     this.#subscribe({ withPresence: true });
   }
 
@@ -116,13 +126,19 @@ export class Feed {
     if (!recovered && this.epoch !== undefined && (epoch !== this.epoch || offset < this.#end)) this.#clear();
     this.epoch = epoch;
     this.#end = offset;
+    this.newest = Math.max(offset, data?.end ?? 0);
+    if (this.newest - offset > MAX_RECOVERED && [...this.followers].every((follower) => follower.hasHistory)) {
+      this.#end = this.newest;
+      this.#subscribe({ withPresence: this.#hasPresence });
+      return;
+    }
     this.start = data?.start ?? 1;
     this.isBlocked = data?.blocked === true;
     this.denial = undefined;
     // Also after a recovery, because a message that has expired meanwhile has left no record.
     this.#refresh(recovered ? undefined : "gap");
     if (this.#hasPresence) void this.people.loadPresence();
-    this.people.loadParticipants();
+    if (!this.#socket.awaitsNews) this.people.loadParticipants();
     this.#hub.changed();
   }
 

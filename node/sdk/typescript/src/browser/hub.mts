@@ -5,6 +5,7 @@ import type { Store } from "./types.mjs";
 
 export class Hub {
   isClosed = false;
+  isSignedOut = false;
   #version = 0;
   #isDue = false;
   readonly #watchers = new Set<() => void>();
@@ -21,15 +22,20 @@ export class Hub {
     });
   }
 
-  /** `use` runs whenever somebody needs the current snapshot. */
-  store<Snapshot extends object>(initial: Snapshot, compute: () => Snapshot, use: () => void): Store<Snapshot> {
+  /** `use` runs whenever somebody needs the current snapshot. After a sign-out, the snapshot is `blank`. */
+  store<Snapshot extends object>(
+    initial: Snapshot,
+    compute: () => Snapshot,
+    use: () => void,
+    blank = initial,
+  ): Store<Snapshot> {
     let snapshot = initial;
     let version = -1;
     const getSnapshot = () => {
       use();
       if (version === this.#version) return snapshot;
       version = this.#version;
-      const next = compute();
+      const next = this.isSignedOut ? { ...blank } : compute();
       let isSame = true;
       for (const key in next) {
         if (isEqual(next[key], snapshot[key])) next[key] = snapshot[key];

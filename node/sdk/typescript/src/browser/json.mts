@@ -5,6 +5,11 @@ export function textOf(data: unknown): string {
   return typeof data === "string" ? data : JSON.stringify(data ?? null);
 }
 
+/** An id must only differ from the user's other ids, and React Native has no `crypto`. */
+export const newId = () => [Date.now(), Math.random() * 2 ** 53, Math.random() * 2 ** 53].map(toLetters).join("-");
+
+const toLetters = (number: number) => Math.floor(number).toString(36);
+
 const encoder = new TextEncoder();
 
 export const byteLength = (text: string) => encoder.encode(text).length;

@@ -1,16 +1,17 @@
 /**
- * The user's changes that the cluster has not confirmed yet. Messages are also saved, so they survive the tab.
+ * The user's changes that the cluster has not confirmed yet. They are also saved, so they survive the tab.
  *
- * Any tab may send any saved message, and all do so in the same order. That needs no lock, because the cluster recognises
- * a repeat. Other changes stay with their tab, because a late repeat of one could undo a later one.
+ * Any tab may send any saved change, and all do so in the same order. Only a change that could undo another needs a claim.
  */
 
 import type { Change, Request } from "./change.mjs";
 import { deliver } from "./deliver.mjs";
-import { ChatError, errorOf, optional, type Problem, problemOf } from "./errors.mjs";
+import { ChatError, errorOf, optional, type Problem, problemOf, SIGNED_OUT } from "./errors.mjs";
 import type { Hub } from "./hub.mjs";
+import { newId } from "./json.mjs";
 import type { Saved } from "./saved.mjs";
 import type { Attempts, Socket } from "./socket.mjs";
+import { Claims } from "./tabs.mjs";
 import type { Position, Publication } from "./wire.mjs";
 
 const MAX_CHANGES = 2_000;
@@ -18,17 +19,19 @@ const MAX_CHARACTERS = 8 << 20;
 /** A confirmed change shows for at most this long, while its news or its record is on the way. */
 const AWAIT_NEWS_MS = 2_000;
 const AWAIT_RECORD_MS = 30_000;
-/** An idle tab leaves another tab's message alone for this long. */
+/** An idle tab leaves another tab's change alone for this long. */
 const TAKE_OVER_MS = 2_000;
+/** The user's next change drops the refused changes before these newest ones. Refused messages all stay. */
+const MAX_REFUSED = 20;
+const NO_STORAGE: Problem = { code: "storage", message: "there is no storage, or the user is not known yet" };
 
 interface Entry {
   change: Change;
   size: number;
   isSaved: boolean;
+  /** Set if the change was made in this tab. */
   settle?: (error?: ChatError) => void;
 }
-
-export const newId = () => crypto.getRandomValues(new Uint32Array(3)).join("-");
 
 /** The changes of one lane leave in order. So do all changes of a chat, but one that the cluster lets wait holds up
  * only its lane, and so no block or deletion. */
@@ -43,6 +46,7 @@ export class Outbox {
   /** Confirmed changes. They count towards no limit. */
   readonly #done = new Set<Change>();
   readonly #running = new Map<string, Change>();
+  readonly #claims = new Claims();
   readonly #hub: Hub;
   readonly #socket: Socket;
 
@@ -67,20 +71,17 @@ export class Outbox {
 
   /** Another tab has changed a key of the storage, or all keys. */
   storageChanged(key: string | null): void {
-    const prefix = this.#saved?.prefix;
-    if (!prefix || key?.startsWith(prefix) === false) return;
-    if (key) this.#readSaved(key.slice(prefix.length));
-    else this.dropAll(new ChatError("closed", "the storage was cleared"), (entry) => entry.isSaved);
+    const id = key && this.#saved?.idOf(key);
+    if (id) this.#readSaved(id);
+    else if (key === null) this.dropAll(new ChatError("closed", "the storage was cleared"), (entry) => entry.isSaved);
+    else return;
     this.#hub.after(TAKE_OVER_MS, () => this.#pump());
   }
 
-  add(request: Request): Promise<void> {
-    if (request.method === "send") this.#readStorage();
-    // Only the newest read marker of a chat must leave.
-    if (request.method === "read") this.#dropWaiting(laneOf(request));
-    else this.refusal = undefined;
+  add(request: Request & Pick<Change, "tries">): Promise<void> {
+    if (!this.#hub.isClosed) this.#makeRoomFor(request);
     this.#lastTime = Math.max(Date.now(), this.#lastTime + 1);
-    const change = { ...request, id: "id" in request.args ? request.args.id : newId(), time: this.#lastTime };
+    const change: Change = { ...request, id: "id" in request.args ? request.args.id : newId(), time: this.#lastTime };
     const entry: Entry = { change, size: JSON.stringify(request).length, isSaved: false };
     const outcome = new Promise<void>((resolve, reject) => {
       entry.settle = (error) => (error ? reject(error) : resolve());
@@ -90,6 +91,7 @@ export class Outbox {
       this.#takeBack(entry, noRoom);
     } else {
       this.#entries.set(change.id, entry);
+      if (this.#socket.status.state === "connected") this.#claims.claimNew(change);
       const tooLarge = this.#socket.sizeError(change.args);
       if (tooLarge) this.#refuse(entry, tooLarge);
       else this.#save(entry);
@@ -103,22 +105,30 @@ export class Outbox {
     const change = this.#entries.get(id)?.change;
     if (change?.method !== "send" || !change.error) return Promise.resolve();
     this.discard(id);
-    return this.add({ channel: change.channel, method: "send", args: { ...change.args, ...position } });
+    const { channel, args, tries } = change;
+    if (change.isOld) return this.add({ channel, method: "send", args, tries });
+    return this.add({ channel, method: "send", args: { ...args, ...position } });
   }
 
   discard(id: string): void {
     const entry = this.#entries.get(id);
-    if (entry) this.#remove(entry, new ChatError("closed", "the message was discarded"));
+    if (!entry) return;
+    if (entry.change.error === this.refusal?.problem) this.refusal = undefined;
+    this.#remove(entry, new ChatError("closed", "the change was discarded"));
   }
 
   dropAll(error: ChatError, isMeant: (entry: { isSaved: boolean }) => boolean = () => true): void {
     for (const entry of this.#entries.values()) if (isMeant(entry)) this.#takeBack(entry, error);
   }
 
-  /** A message's record confirms it, too. On a slow link, its answer can come too late. */
-  recordArrived(channel: string, { offset = 0, info, tags }: Publication): void {
-    const entry = info?.user === this.#socket.status.user ? this.#entries.get(tags?.id ?? "") : undefined;
+  /** A stored message confirms its change, too. On a slow link, the answer can come too late. */
+  messageArrived(channel: string, { offset, user, id = "" }: { offset: number; user?: string | null; id?: string }) {
+    const entry = user === this.#socket.status.user ? this.#entries.get(id) : undefined;
     if (entry?.change.method === "send" && entry.change.channel === channel) this.#confirm(entry, offset);
+  }
+
+  recordArrived(channel: string, { offset = 0, info, tags }: Publication): void {
+    this.messageArrived(channel, { offset, user: info?.user, id: tags?.id });
     for (const change of this.#done) {
       if (change.channel === channel && (change.storedAt ?? Infinity) < offset) this.#done.delete(change);
     }
@@ -136,10 +146,17 @@ export class Outbox {
     for (const entry of this.#entries.values()) entry.settle?.(new ChatError("closed", "the chat is closed"));
   }
 
+  /** This tab may have saved a change after another one has cleared the storage. */
+  signOut(): void {
+    for (const entry of this.#entries.values()) if (entry.settle) this.#remove(entry, SIGNED_OUT);
+    this.#entries.clear();
+    this.#done.clear();
+  }
+
   #roomError(added: Entry): ChatError | undefined {
     if (this.#hub.isClosed) return new ChatError("closed", "the chat is closed");
     const { state, user } = this.#socket.status;
-    if (state === "disconnected" && user === undefined) return new ChatError("signed_out", "nobody is signed in");
+    if (state === "disconnected" && user === undefined) return SIGNED_OUT;
     let size = added.size;
     for (const entry of this.#entries.values()) size += entry.size;
     if (this.#entries.size < MAX_CHANGES && size <= MAX_CHARACTERS) return undefined;
@@ -147,14 +164,29 @@ export class Outbox {
     return new ChatError("limit", "the outbox is full: wait until it is sent, or discard messages");
   }
 
-  #dropWaiting(lane: string): void {
-    for (const entry of this.#entries.values()) {
-      if (laneOf(entry.change) === lane && entry.change !== this.#running.get(lane)) this.#remove(entry);
+  #makeRoomFor(request: Request): void {
+    const lane = laneOf(request);
+    if (request.method === "read") {
+      // Only the furthest read marker of a chat must leave.
+      for (const entry of this.#entries.values()) {
+        const { change } = entry;
+        const isPassed = change.method === "read" && change.args.offset <= request.args.offset;
+        if (isPassed && laneOf(change) === lane && change !== this.#running.get(lane)) this.#remove(entry);
+      }
+    } else {
+      this.#readStorage();
+      this.refusal = undefined;
+      const refused = this.changes.filter(({ method, error }) => error && method !== "send");
+      for (const { id } of refused.slice(0, -MAX_REFUSED)) this.discard(id);
     }
   }
 
-  #save(entry: Entry): void {
-    if (entry.change.method === "send" && this.#saved?.put(entry.change)) entry.isSaved = true;
+  /** Returns whether the storage has the change as it is now. */
+  #save(entry: Entry): boolean {
+    const failure = this.#saved ? this.#saved.put(entry.change) : NO_STORAGE;
+    entry.isSaved ||= !failure;
+    entry.change.unsaved = entry.isSaved ? undefined : failure;
+    return !failure;
   }
 
   #remove(entry: Entry, error?: ChatError): void {
@@ -170,16 +202,24 @@ export class Outbox {
     return this.#entries.get(entry.change.id) === entry;
   }
 
+  /** Learns which changes other tabs have added or ended. */
   #readStorage(): void {
+    const ids = this.#saved?.ids();
+    if (!ids) return;
     const known = [...this.#entries.values()].filter((entry) => entry.isSaved).map((entry) => entry.change.id);
-    for (const id of new Set([...known, ...(this.#saved?.ids() ?? [])])) this.#readSaved(id);
+    const differing = new Set(ids);
+    for (const id of known) if (!differing.delete(id)) differing.add(id);
+    for (const id of differing) this.#readSaved(id);
   }
 
-  /** Learns what other tabs have done with a message. */
+  /** Learns what other tabs have done with a change. */
   #readSaved(id: string): void {
     const entry = this.#entries.get(id);
     const saved = entry?.isSaved === false ? undefined : this.#saved?.get(id);
-    if (saved === null && entry) this.#remove(entry);
+    if (saved === null && entry) {
+      if (entry.change.method === "send" || entry.change.error) this.#remove(entry);
+      else this.#confirm(entry, undefined);
+    }
     if (!saved) return;
     this.#lastTime = Math.max(this.#lastTime, saved.time);
     if (!entry) {
@@ -188,8 +228,8 @@ export class Outbox {
       entry.change = saved;
     } else {
       entry.change.tries = Math.max(entry.change.tries ?? 0, saved.tries ?? 0);
-      entry.change.error ??= saved.error;
-      if (saved.error) entry.settle?.(new ChatError(saved.error.code, saved.error.message));
+      entry.change.claim = saved.claim;
+      if (saved.error && !entry.change.error) this.#refuse(entry, new ChatError(saved.error.code, saved.error.message));
     }
     this.#hub.changed();
   }
@@ -217,6 +257,7 @@ export class Outbox {
     };
     const before = () => {
       if (!isWanted()) throw new ChatError("closed", "the change has ended otherwise");
+      if (entry.isSaved && this.#claims.mustWait(change, () => this.#save(entry))) return "wait";
       change.tries = (change.tries ?? 0) + 1;
       this.#save(entry);
     };
@@ -251,13 +292,16 @@ export class Outbox {
     });
   }
 
-  /** A message keeps its text until the user decides. */
+  /** A refused change stays until the user decides, so that no text is lost, and a later tab can tell of it. */
   #refuse(entry: Entry, error: ChatError): void {
-    if (entry.change.method !== "send") {
-      this.#takeBack(entry, error);
+    const { method, channel } = entry.change;
+    if (method === "read") {
+      this.#remove(entry, error);
       return;
     }
-    Object.assign(entry.change, { waiting: undefined, error: problemOf(error) });
+    const problem = problemOf(error);
+    Object.assign(entry.change, { waiting: undefined, error: problem });
+    if (method !== "send") this.refusal = { channel, problem };
     if (entry.isSaved) this.#save(entry);
     entry.settle?.(error);
   }

@@ -1,11 +1,13 @@
 /** Loads the messages of one thread, one page at a time, while the chat's records go on arriving. */
 
-import { ChatError, errorOf, optional, type Problem, problemOf } from "./errors.mjs";
+import { ChatError, errorOf, optional, type Problem, problemOf, tolerate } from "./errors.mjs";
 import type { Feed, Follower } from "./feed.mjs";
 import type { Hub } from "./hub.mjs";
+import type { Outbox } from "./outbox.mjs";
+import type { Rows } from "./rows.mjs";
 import type { Socket } from "./socket.mjs";
-import { type Side, Timeline } from "./timeline.mjs";
-import type { ThreadOptions } from "./types.mjs";
+import { MAX_MESSAGES, type Side, Timeline } from "./timeline.mjs";
+import type { Loading, ThreadOptions } from "./types.mjs";
 import type { Calls, Publication, Window } from "./wire.mjs";
 
 const PAGE_MESSAGES = 50;
@@ -26,8 +28,12 @@ export class Pages implements Follower {
   error: Problem | undefined;
   /** The offset up to which this thread has marked the messages as read. */
   marked = 0;
-  /** False if the user may not read the history. The thread then has only what arrives while it is open. */
-  #hasHistory = true;
+  firstUnread: number | undefined;
+  hasHistory = true;
+  /** The loads that the page has asked for, and that have not ended. */
+  readonly #loads = new Map<Loading, Promise<void>>();
+  /** Whether the subscription has missed more than a page. */
+  #isFarBehind = false;
   /** Takes the place of `timeline` once it is loaded. */
   #next: Timeline | undefined;
   /** The records that have arrived since a page was asked for. The timeout of a call bounds them. */
@@ -37,22 +43,35 @@ export class Pages implements Follower {
   readonly #awaitingLoad: (() => void)[] = [];
   /** Rises when running loads become useless. */
   #generation = 0;
-  #around: number | undefined;
+  #around: ThreadOptions["around"];
   readonly #wantsQuiet: boolean;
   readonly #hub: Hub;
   readonly #socket: Socket;
   readonly #feed: Feed;
+  readonly #outbox: Outbox;
+  readonly #rows: Rows;
   readonly #channel: string;
   readonly #reloadSoon: () => void;
 
-  constructor(parts: { hub: Hub; socket: Socket; feed: Feed }, channel: string, options: ThreadOptions) {
+  constructor(
+    parts: { hub: Hub; socket: Socket; feed: Feed; outbox: Outbox; rows: Rows },
+    channel: string,
+    options: ThreadOptions,
+  ) {
+    this.#outbox = parts.outbox;
+    this.#rows = parts.rows;
     this.#hub = parts.hub;
     this.#socket = parts.socket;
     this.#feed = parts.feed;
     this.#channel = channel;
-    this.#around = offsetOf(options.around);
+    this.#around = options.around === "unread" ? "unread" : offsetOf(options.around);
     this.#wantsQuiet = options.quiet === true;
     this.#reloadSoon = parts.hub.throttled(RELOAD_PAUSE_MS, () => this.#queueReload());
+  }
+
+  get loading(): Loading | undefined {
+    const [asked] = this.#loads.keys();
+    return this.isLoaded || this.error || this.#feed.denial ? asked : "page";
   }
 
   receive(record: Publication): void {
@@ -64,8 +83,10 @@ export class Pages implements Follower {
   }
 
   refresh(cause?: "gap"): void {
-    if (cause && !this.#hasHistory) this.timeline = new Timeline();
+    if (cause && !this.hasHistory) this.timeline = new Timeline();
     this.timeline.dropBelow(this.#feed.start);
+    this.#isFarBehind ||= this.isLoaded && this.#feed.newest - this.timeline.end > MAX_PAGE_MESSAGES;
+    if (this.#socket.awaitsNews) return;
     if (this.isLoaded) this.#reloadSoon();
     else this.#queueReload();
   }
@@ -78,29 +99,45 @@ export class Pages implements Follower {
     this.isLoaded = false;
     this.error = undefined;
     this.marked = 0;
+    this.firstUnread = undefined;
+    this.#loads.clear();
     this.endWaits();
   }
 
-  /** Calls that come while a page is loading add one page each. */
+  /** Calls that come while that page or a jump is loading share its load. */
   extend(side: Side): Promise<void> {
-    return this.#inTurn(async () => {
+    const running = this.#loads.get("page") ?? this.#loads.get(side);
+    if (running) return running;
+    if (side === "newer") this.lookAhead();
+    if (!this.timeline.has(side)) return Promise.resolve();
+    return this.#load(side, async () => {
       const { timeline } = this;
+      if (!timeline.has(side)) return;
       timeline.isLookingBack = side === "older";
       await this.#extend(timeline, side, PAGE_MESSAGES);
+      this.error = undefined;
     });
+  }
+
+  /** The reader is at the end, so a full timeline goes on taking new messages. */
+  lookAhead(): void {
+    if (!this.#loads.has("older") && !this.timeline.hasNewer) this.timeline.isLookingBack = false;
   }
 
   /** Without an offset, jumps to the newest messages. */
   jumpTo(offset?: number): Promise<void> {
     const around = offsetOf(offset);
     this.#around = around;
-    this.timeline.isLookingBack = around !== undefined;
-    const jump = () =>
-      this.#inTurn(async () => {
-        const { from, to, hasNewer } = this.timeline;
-        const isElsewhere = around === undefined ? hasNewer : around < from || around > to;
-        if (this.isLoaded ? isElsewhere : this.error) await this.#replace({ around }, []);
-      });
+    const needsPage = () => {
+      const { from, to, hasNewer } = this.timeline;
+      if (!this.isLoaded) return this.error !== undefined;
+      return around === undefined ? hasNewer : around < from || around > to;
+    };
+    const work = async () => {
+      if (needsPage()) await this.#replace({ around });
+      this.timeline.isLookingBack = around !== undefined;
+    };
+    const jump = () => (needsPage() ? this.#load("page", work) : this.#inTurn(work));
     if (around === undefined || this.isLoaded || this.error || this.#feed.denial) return jump();
     return optional(new Promise<void>((resolve) => this.#awaitingLoad.push(resolve)).then(jump));
   }
@@ -118,6 +155,20 @@ export class Pages implements Follower {
       // The subscription must come first, or records would be missing between it and the page.
       if (this.#feed.isSubscribed && this.#feed.followers.has(this)) await this.#reload();
     });
+  }
+
+  /** Runs `work` in turn, and shows it as loading from now on. */
+  #load(kind: Loading, work: () => Promise<void>): Promise<void> {
+    const load = this.#inTurn(async () => {
+      try {
+        await work();
+      } finally {
+        if (this.#loads.get(kind) === load) this.#loads.delete(kind);
+      }
+    });
+    this.#loads.set(kind, load);
+    this.#hub.changed();
+    return load;
   }
 
   #inTurn(work: () => Promise<void>): Promise<void> {
@@ -141,7 +192,7 @@ export class Pages implements Follower {
     const check = () => {
       if (generation !== this.#generation) throw new ChatError("closed", "the page is no longer needed");
     };
-    const before = () => {
+    const before = (): undefined => {
       check();
       this.#heard = [];
     };
@@ -155,6 +206,8 @@ export class Pages implements Follower {
       throw cause;
     });
     check();
+    if ("messages" in answer)
+      for (const message of answer.messages) this.#outbox.messageArrived(this.#channel, message);
     return answer;
   }
 
@@ -166,7 +219,7 @@ export class Pages implements Follower {
 
   async #extend(timeline: Timeline, side: Side, limit: number): Promise<void> {
     const edge = () => (side === "older" ? timeline.from : timeline.to);
-    while (side === "older" ? timeline.hasOlder : timeline.hasNewer) {
+    while (timeline.has(side)) {
       const offset = edge();
       const window = side === "older" ? { before: offset } : { after: offset };
       try {
@@ -184,36 +237,62 @@ export class Pages implements Follower {
 
   /** Loads the same part of the chat again, so that the reader keeps their place. */
   async #reload(): Promise<void> {
-    const { hasNewer, to, messages } = this.timeline;
-    const opening = this.isLoaded || this.#around === undefined ? {} : { around: this.#around };
-    await this.#replace(hasNewer ? { before: to + 1 } : opening, messages);
-    if (this.#wantsQuiet && this.#hasHistory) await this.#loadQuiet();
+    const { messages, hasNewer, isLookingBack } = this.timeline;
+    const staysLive = this.#isFarBehind && !hasNewer && !isLookingBack;
+    this.#isFarBehind = false;
+    if (!this.isLoaded) await this.#open();
+    else await this.#replace(messages[0] && !staysLive ? { after: messages[0].offset - 1 } : {});
+    if (this.#wantsQuiet && this.hasHistory && this.isLoaded) await this.#loadQuiet();
   }
 
-  async #replace(window: Window, shown: readonly { offset: number }[]): Promise<void> {
+  async #open(): Promise<void> {
+    const channel = this.#channel;
+    const generation = this.#generation;
+    // The list's row can be from before a time offline.
+    const answer = this.#around === "unread" && (await this.#socket.call("conversation", { channel }).catch(tolerate));
+    if (generation !== this.#generation) return;
+    if (this.#around !== "unread") return this.#replace({ around: this.#around });
+    const row = answer ? answer.conversation : undefined;
+    if (!row?.unread) return this.#replace({});
+    const read = Math.max(row.read, this.#rows.get(channel)?.read ?? 0);
+    return this.#replace({ around: read + 1 }, read);
+  }
+
+  /** With `after`, loads what the timeline has now. `read` is the marker after which the unread messages begin. */
+  async #replace(window: Window, read = Infinity): Promise<void> {
+    const me = this.#socket.status.user;
+    const shown = this.timeline;
+    const count = shown.messages.length;
+    const isAgain = window.after !== undefined;
+    const whileLive = shown.isLookingBack ? Math.min(count + MAX_PAGE_MESSAGES, MAX_MESSAGES) : Infinity;
+    const most = !isAgain ? PAGE_MESSAGES : shown.hasNewer ? count : whileLive;
     const next = new Timeline();
-    const oldest = shown[0]?.offset ?? Infinity;
-    const limitFor = (count: number) => Math.min(Math.max(count, PAGE_MESSAGES), MAX_PAGE_MESSAGES);
+    const limit = () => Math.min(most - next.messages.length, MAX_PAGE_MESSAGES);
     try {
-      const page = await this.#ask("messages", { channel: this.#channel, limit: limitFor(shown.length), ...window });
-      if (page.more_after && page.messages.length === 0) return await this.#replace({}, []);
+      const page = await this.#ask("messages", { channel: this.#channel, limit: limit(), ...window });
+      if (page.messages.length === 0 && (page.more_after || (isAgain && page.more_before)))
+        return await this.#replace({});
       next.addPage(page);
-      this.#replay((record) => next.apply(record, this.#socket.status.user));
+      next.isLookingBack = isAgain ? shown.isLookingBack : window.around !== undefined;
+      this.#replay((record) => next.apply(record, me));
       this.#next = next;
-      // A reader who is at the oldest message must keep it, although newer ones have come.
-      const most = this.timeline.isLookingBack ? shown.length + MAX_PAGE_MESSAGES : shown.length;
-      for (let count = 0; next.hasOlder && next.from > oldest && next.messages.length > count;) {
-        count = next.messages.length;
-        if (count < most) await this.#extend(next, "older", limitFor(shown.length - count));
+      if (isAgain) {
+        const { from } = next;
+        const keepsPlace = () => most === Infinity || (limit() > 0 && next.from === from);
+        while (next.to < shown.to && keepsPlace()) await this.#extend(next, "newer", limit());
+        // Messages have gone, or earlier ones have become visible.
+        const missing = Math.min(shown.hasOlder ? count : Infinity, PAGE_MESSAGES) - next.messages.length;
+        if (missing > 0) await this.#extend(next, "older", missing);
+        next.isLookingBack = shown.isLookingBack;
       }
-      next.isLookingBack = this.timeline.isLookingBack || window.around !== undefined;
+      this.firstUnread ??= page.messages.find(({ offset, user }) => offset > read && user !== me)?.offset;
       this.timeline = next;
-      this.#hasHistory = true;
+      this.hasHistory = true;
     } catch (cause) {
       if (errorOf(cause).code !== "denied") throw cause;
-      if (this.#hasHistory) this.timeline = new Timeline();
-      this.#hasHistory = false;
-      this.#replay((record) => this.timeline.apply(record, this.#socket.status.user));
+      if (this.hasHistory) this.timeline = new Timeline();
+      this.hasHistory = false;
+      this.#replay((record) => this.timeline.apply(record, me));
     } finally {
       this.#next = undefined;
       this.#heard = undefined;
@@ -228,12 +307,19 @@ export class Pages implements Follower {
     this.quiet.dropBelow(this.quiet.end - QUIET_OFFSETS + 1);
   }
 
+  /** Asks only for the offsets at which the timeline has no message. */
   async #loadQuiet(): Promise<void> {
+    const { messages, end } = this.timeline;
+    const ordinary = new Set(messages.map((message) => message.offset));
+    const newest = Array.from({ length: QUIET_OFFSETS }, (_, at) => end - at);
+    const gaps = newest.filter((offset) => offset >= this.#feed.start && !ordinary.has(offset));
+    const before = (gaps[0] ?? 0) + 1;
+    const limit = before - (gaps.at(-1) ?? before);
     try {
-      const { publications, offset } = await this.#ask("history", { channel: this.#channel, limit: QUIET_OFFSETS });
+      const page = limit > 0 ? await this.#ask("history", { channel: this.#channel, before, limit }) : undefined;
       this.quiet = new Timeline("quiet");
-      this.quiet.end = offset;
-      for (const record of publications) this.#applyQuiet(record);
+      this.quiet.end = end;
+      for (const record of page?.publications ?? []) this.#applyQuiet(record);
       this.#replay((record) => this.#applyQuiet(record));
     } finally {
       this.#heard = undefined;

@@ -1,6 +1,6 @@
 /** Who is in one chat: who types, who has it open, and how far the participants of a room have read. */
 
-import { peopleOf } from "../forms/conversation.js";
+import { peopleOf } from "./conversation.mjs";
 import { tolerate } from "./errors.mjs";
 import type { Hub } from "./hub.mjs";
 import type { Socket } from "./socket.mjs";
@@ -12,6 +12,18 @@ const TYPING_SHOWN_MS = 3_500;
 /** A larger room has no news of its participants. */
 const MAX_PARTICIPANTS = 100;
 
+const isListable = (row: Row | undefined) => row?.allow?.includes("prs") && (row.participants ?? 0) <= MAX_PARTICIPANTS;
+
+/** A marker starts where its person has joined, which is no receipt. */
+export function participantOf({ user, read, joined_after = 0 }: Participant): Participant {
+  return { user, read: read > joined_after ? read : 0, ...(joined_after > 0 && { joined_after }) };
+}
+
+/** Returns whether a person has read the message at `offset`. Nobody has read what came before they joined. */
+export function hasRead({ read, joined_after = 0 }: Participant, offset: number): boolean {
+  return joined_after < offset && offset <= read;
+}
+
 export class People {
   /** For each user who types, the function that cancels the end of that. */
   readonly #typists = new Map<string, () => void>();
@@ -20,15 +32,19 @@ export class People {
   #present = new Map<string, string>();
   /** The joins and leaves since the running load began. */
   #moves: Map<string, string | undefined> | undefined;
-  #markers = new Map<string, number>();
+  #markers = new Map<string, Participant>();
+  /** Whether the markers are to be loaded once the row tells that the room is small. */
+  #awaitsRow = false;
   /** The markers that news have brought since the running load began. */
   #freshMarkers: Map<string, number> | undefined;
   readonly #hub: Hub;
   readonly #socket: Socket;
   readonly #channel: string;
+  readonly #rowOf: () => Row | undefined;
   readonly loadParticipants: () => void;
 
-  constructor(hub: Hub, socket: Socket, channel: string) {
+  constructor(hub: Hub, socket: Socket, channel: string, rowOf: () => Row | undefined) {
+    this.#rowOf = rowOf;
     this.#hub = hub;
     this.#socket = socket;
     this.#channel = channel;
@@ -44,12 +60,12 @@ export class People {
   }
 
   participants(row: Row | undefined): Participant[] {
-    const markers = new Map((row?.participants ?? 0) > MAX_PARTICIPANTS ? [] : this.#markers);
-    const me = this.#socket.status.user ?? "";
-    if (typeof row?.with === "string") markers.set(row.with, row.read_by_other ?? 0).set(me, row.read);
-    return Array.from(markers, ([user, read]) => ({ user, read })).sort((one, other) =>
-      one.user < other.user ? -1 : 1,
-    );
+    const markers = new Map(isListable(row) ? this.#markers : []);
+    if (typeof row?.with === "string") {
+      const me = this.#socket.status.user ?? "";
+      markers.set(row.with, { user: row.with, read: row.read_by_other ?? 0 }).set(me, { user: me, read: row.read });
+    }
+    return Array.from(markers.values(), participantOf).sort((one, other) => (one.user < other.user ? -1 : 1));
   }
 
   /** A repeat would come too late, so a failure is dropped. */
@@ -88,7 +104,11 @@ export class People {
     if (type !== "read" || !user) return;
     this.#freshMarkers?.set(user, offset);
     const earlier = this.#markers.get(user);
-    if (earlier !== undefined) this.#markers.set(user, Math.max(earlier, offset));
+    if (earlier) earlier.read = Math.max(earlier.read, offset);
+  }
+
+  rowArrived(): void {
+    if (this.#awaitsRow) void this.#loadMarkers();
   }
 
   forgetPresence(): void {
@@ -109,6 +129,8 @@ export class People {
 
   async #loadMarkers(): Promise<void> {
     if (peopleOf(this.#channel) || !this.#socket.mayCall("participants")) return;
+    this.#awaitsRow = !isListable(this.#rowOf());
+    if (this.#awaitsRow) return;
     const fresh = new Map<string, number>();
     this.#freshMarkers = fresh;
     const page = await this.#socket
@@ -117,7 +139,8 @@ export class People {
     if (this.#freshMarkers !== fresh) return;
     this.#freshMarkers = undefined;
     const participants = page && !page.next_after ? page.participants : [];
-    this.#markers = new Map(participants.map(({ user, read }) => [user, Math.max(read, fresh.get(user) ?? 0)]));
+    for (const each of participants) each.read = Math.max(each.read, fresh.get(each.user) ?? 0);
+    this.#markers = new Map(participants.map((each) => [each.user, each]));
     this.#hub.changed();
   }
 }

@@ -1,8 +1,9 @@
 /** The user's conversations and rooms. They are loaded once for each connection, and news keep them current. */
 
-import { type Change, changedRow, type Send, unsentOf } from "./change.mjs";
+import { type Change, changedRow, pendingOf, unsentOf } from "./change.mjs";
 import { optional, type Problem, problemOf, tolerate } from "./errors.mjs";
 import type { Hub } from "./hub.mjs";
+import { Order } from "./order.mjs";
 import type { Outbox } from "./outbox.mjs";
 import type { Socket } from "./socket.mjs";
 import type { ListSnapshot, Row } from "./types.mjs";
@@ -10,6 +11,8 @@ import type { News } from "./wire.mjs";
 
 const PAGE_ROWS = 200;
 const PAGES_AT_ONCE = 5;
+/** A check of the order takes this many rows more than have moved, because further ones can move meanwhile. */
+const SPARE_ROWS = 10;
 const MAX_UNREAD = 1_000;
 const RELOAD_PAUSE_MS = 1_000;
 
@@ -19,11 +22,12 @@ export const EMPTY_LIST: ListSnapshot = {
   loaded: false,
   hasMore: false,
   unsent: [],
+  pending: [],
   error: undefined,
 };
 
-/** A room without a message is probably new. All devices must agree, so only the row itself may decide. */
-const timeOf = (row: Row) => row.last?.time ?? (row.room ? Number.MAX_SAFE_INTEGER : 0);
+/** The subscriptions of the open threads, by channel. */
+type Open = ReadonlyMap<string, { people: { rowArrived(): void } }>;
 
 export class Rows {
   #rows = new Map<string, Row>();
@@ -31,7 +35,10 @@ export class Rows {
   #fresh: Map<string, Row | undefined> | undefined;
   /** The single rows that have been asked for, and that no news have brought meanwhile. */
   readonly #asked = new Map<string, object>();
-  readonly #open: ReadonlyMap<string, unknown>;
+  readonly #open: Open;
+  readonly #order = new Order();
+  /** The rows whose order the next check must find. */
+  readonly #doubted = new Set<string>();
   #loading = Promise.resolve();
   #pages = PAGES_AT_ONCE;
   #isLoaded = false;
@@ -42,16 +49,15 @@ export class Rows {
   readonly #socket: Socket;
   readonly #outbox: Outbox;
   readonly #reloadSoon: () => void;
-  readonly #countSoon: () => void;
+  readonly #checkSoon: () => void;
 
-  /** `open` has the channels of the open threads. */
-  constructor(hub: Hub, socket: Socket, outbox: Outbox, open: ReadonlyMap<string, unknown>) {
+  constructor(hub: Hub, socket: Socket, outbox: Outbox, open: Open) {
     this.#open = open;
     this.#hub = hub;
     this.#socket = socket;
     this.#outbox = outbox;
     this.#reloadSoon = hub.throttled(RELOAD_PAUSE_MS, () => this.load());
-    this.#countSoon = hub.throttled(RELOAD_PAUSE_MS, () => this.#shown(this.#count()));
+    this.#checkSoon = hub.throttled(RELOAD_PAUSE_MS, () => this.#shown(this.#check()));
   }
 
   /** Returns a row with the user's changes, also a hidden one. */
@@ -67,19 +73,22 @@ export class Rows {
       const row = changed.has(channel) ? this.get(channel, changes) : stored;
       if (row && !row.hidden) rows.push(row);
     }
-    rows.sort((one, other) => timeOf(other) - timeOf(one) || (one.channel < other.channel ? -1 : 1));
+    rows.sort((one, other) => this.#order.rankOf(other.channel) - this.#order.rankOf(one.channel));
     const unread = rows.reduce((sum, row) => sum + (row.muted ? 0 : row.unread), 0);
     return {
       rows,
       unread: this.#hasMore ? this.#unreadTotal : Math.min(unread, MAX_UNREAD),
       loaded: this.#isLoaded,
       hasMore: this.#hasMore,
-      unsent: changes.filter((change): change is Send => change.method === "send" && !change.isDone).map(unsentOf),
+      unsent: unsentOf(changes.filter((change) => !change.isDone)),
+      pending: pendingOf(changes),
       error: refusal?.problem ?? this.#error,
     };
   }
 
-  hear({ type, channel, conversation }: News): void {
+  hear(news: News): void {
+    const { type, channel, conversation } = news;
+    if (conversation && !conversation.hidden) this.#place(news, conversation);
     if (conversation || type === "left" || type === "deleted") {
       this.#fresh?.set(channel, conversation);
       this.#asked.delete(channel);
@@ -89,7 +98,26 @@ export class Rows {
     }
     // News also lack their row if a node could not read it.
     if (!conversation) this.#reloadSoon();
-    if (this.#hasMore) this.#countSoon();
+    if (this.#hasMore || this.#doubted.size > 0) this.#checkSoon();
+    this.#changed();
+  }
+
+  /** Moves a row as the cluster has. Where news do not tell how, the list is loaded again. */
+  #place({ type, channel, user, quiet }: News, row: Row): void {
+    const earlier = this.#rows.get(channel);
+    const isNew = !earlier || earlier.hidden;
+    const hasJoined = type === "joined" && user === this.#socket.status.user;
+    const isRaised = type === "message" ? !quiet : hasJoined && !earlier;
+    const isImported = type === "changed" && (row.last?.offset ?? 0) > (earlier?.last?.offset ?? 0);
+    const mayBeFarDown = this.#hasMore && type !== "changed";
+    const isUnknown = hasJoined || (!isRaised && (isImported || type === "deleted" || (isNew && !mayBeFarDown)));
+    if (isRaised) this.#order.raise(channel);
+    if ((isRaised || isUnknown) && this.#order.isInDoubtAfter(channel)) this.#doubted.add(channel);
+    if (isUnknown) this.#reloadSoon();
+  }
+
+  #changed(): void {
+    for (const { people } of this.#open.values()) people.rowArrived();
     this.#hub.changed();
   }
 
@@ -106,7 +134,7 @@ export class Rows {
     this.#asked.delete(channel);
     if (answer?.conversation) this.#rows.set(channel, answer.conversation);
     else this.#rows.delete(channel);
-    this.#hub.changed();
+    this.#changed();
   }
 
   fail(cause: unknown): void {
@@ -134,8 +162,18 @@ export class Rows {
     return optional(work);
   }
 
-  async #count(): Promise<void> {
-    this.#unreadTotal = (await this.#socket.call("conversations", { limit: 1 })).unread_total;
+  /** Asks for the badge's number, and for the order of the first rows. */
+  async #check(): Promise<void> {
+    const doubted = this.#doubted.size;
+    this.#doubted.clear();
+    const askedAt = ++this.#order.clock;
+    const limit = doubted > 0 ? Math.min(2 * doubted + SPARE_ROWS, PAGE_ROWS) : 1;
+    const { conversations, unread_total } = await this.#socket.call("conversations", { limit });
+    this.#unreadTotal = unread_total;
+    this.#order.adopt(
+      conversations.map((row) => row.channel),
+      askedAt,
+    );
     this.#hub.changed();
   }
 
@@ -143,12 +181,18 @@ export class Rows {
     const rows = new Map<string, Row>();
     const fresh = new Map<string, Row | undefined>();
     this.#fresh = fresh;
+    const askedAt = ++this.#order.clock;
+    const listed: string[] = [];
     let after: string | undefined;
     for (let number = 1; number <= this.#pages; number++) {
       const page = await this.#socket.call("conversations", { limit: PAGE_ROWS, after });
       if (this.#fresh !== fresh) return;
       after = page.next_after ?? undefined;
-      for (const row of page.conversations) rows.set(row.channel, row);
+      for (const row of page.conversations) {
+        rows.set(row.channel, row);
+        listed.push(row.channel);
+      }
+      this.#order.adopt(listed, askedAt);
       for (const [channel, row] of fresh) {
         if (row) rows.set(channel, row);
         else rows.delete(channel);
@@ -168,13 +212,14 @@ export class Rows {
       if (earlier && (earlier.hidden || after)) rows.set(channel, earlier);
       void this.#loadRow(channel);
     }
+    this.#order.keepOnly(rows);
     this.#show(rows, after);
-    if (after && fresh.size > 0) this.#countSoon();
+    if (after && fresh.size > 0) this.#checkSoon();
   }
 
   #show(rows: Map<string, Row>, after: string | undefined): void {
     this.#rows = rows;
     this.#hasMore = after !== undefined;
-    this.#hub.changed();
+    this.#changed();
   }
 }

@@ -1,12 +1,15 @@
-/** One user's unsent messages in the storage. Each has its own key, so two tabs never overwrite each other's. */
+/** One user's changes at one address, in the storage. Each has its own key, so two tabs never overwrite each other's. */
 
-import type { Send } from "./change.mjs";
+import type { Change } from "./change.mjs";
+import type { Problem } from "./errors.mjs";
 import { page } from "./page.mjs";
 import type { MessageStorage } from "./types.mjs";
 
-/** A browser can lack the storage, forbid it, or have it full. The messages then stay in memory. */
+const FROM_OLD_PAGE: Problem = { code: "uncertain", message: "an earlier version of this page may not have sent it" };
+
+/** A browser can lack the storage, forbid it, or have it full. The changes then stay in memory. */
 function warn(cause: unknown): undefined {
-  console.warn("wiber: cannot use the storage for unsent messages:", cause);
+  console.warn("wiber: cannot use the storage for unsent changes:", cause);
 }
 
 /** In Node, `localStorage` would be shared by all users of a server. */
@@ -19,53 +22,72 @@ export function defaultStorage(): MessageStorage | undefined {
 }
 
 export class Saved {
-  readonly prefix: string;
+  readonly #prefix: string;
+  /** Pages of 0.6.0 save their messages here, and send all that they find. */
+  readonly #oldPrefix: string;
   readonly #storage: MessageStorage;
 
-  constructor(storage: MessageStorage, user: string) {
+  constructor(storage: MessageStorage, url: string, user: string) {
     this.#storage = storage;
-    this.prefix = `wiber:unsent:${JSON.stringify(user)}:`;
+    this.#prefix = `wiber:changes:${JSON.stringify([url, user])}:`;
+    this.#oldPrefix = `wiber:unsent:${JSON.stringify(user)}:`;
   }
 
-  ids(): string[] {
-    try {
-      const keys = Array.from({ length: this.#storage.length }, (_, at) => this.#storage.key(at) ?? "");
-      return keys.filter((key) => key.startsWith(this.prefix)).map((key) => key.slice(this.prefix.length));
-    } catch (cause) {
-      warn(cause);
-      return [];
-    }
+  /** Returns the id of the change that has this key, if it is one of this user. */
+  idOf(key: string): string | undefined {
+    const prefix = [this.#prefix, this.#oldPrefix].find((each) => key.startsWith(each));
+    return prefix && key.slice(prefix.length);
   }
 
-  /** Returns `null` if the message is gone, and `undefined` if it cannot be read. */
-  get(id: string): Send | null | undefined {
+  /** Returns `undefined` if the storage cannot be read. */
+  ids(): string[] | undefined {
     try {
-      const json = this.#storage.getItem(this.prefix + id);
-      if (!json) return null;
-      const { time, args, tries, error } = JSON.parse(json);
-      if (typeof time !== "number" || typeof args.channel !== "string") throw new TypeError(`${id} is damaged`);
-      return { id, time, channel: args.channel, method: "send", args, tries, error };
+      return this.#keys().map((key) => this.idOf(key) as string);
     } catch (cause) {
       return warn(cause);
     }
   }
 
-  /** Returns false if that has failed. */
-  put({ id, time, args, tries, error }: Send): boolean {
+  /** Returns `null` if the change is gone, and `undefined` if it cannot be read. */
+  get(id: string): Change | null | undefined {
     try {
-      this.#storage.setItem(this.prefix + id, JSON.stringify({ time, args, tries, error }));
-      return true;
+      const json = this.#storage.getItem(this.#prefix + id) || this.#storage.getItem(this.#oldPrefix + id);
+      if (!json) return null;
+      const saved = JSON.parse(json);
+      const change = { id, method: "send", channel: saved.args.channel, ...saved };
+      if (typeof change.time !== "number" || typeof change.channel !== "string")
+        throw new TypeError(`${id} is damaged`);
+      return saved.method || saved.error ? change : { ...change, isOld: true, error: FROM_OLD_PAGE };
+    } catch (cause) {
+      return warn(cause);
+    }
+  }
+
+  /** Returns why that has failed. */
+  put({ id, method, channel, time, args, tries, claim, error }: Change): Problem | undefined {
+    try {
+      this.#storage.setItem(this.#prefix + id, JSON.stringify({ method, channel, time, args, tries, claim, error }));
     } catch (cause) {
       warn(cause);
-      return false;
+      return { code: "storage", message: `${cause}` };
     }
   }
 
   remove(id: string): void {
     try {
-      this.#storage.removeItem(this.prefix + id);
+      for (const prefix of [this.#prefix, this.#oldPrefix]) this.#storage.removeItem(prefix + id);
     } catch (cause) {
       warn(cause);
     }
+  }
+
+  /** Throws if the storage does. */
+  clear(): void {
+    for (const key of this.#keys()) this.#storage.removeItem(key);
+  }
+
+  #keys(): string[] {
+    const keys = Array.from({ length: this.#storage.length }, (_, at) => this.#storage.key(at) ?? "");
+    return keys.filter((key) => this.idOf(key) !== undefined);
   }
 }

@@ -1,9 +1,10 @@
 /** The connection of one user, and calls that survive its failures. */
 
-import { Centrifuge, UnauthorizedError } from "centrifuge";
+import { Centrifuge, type Subscription, UnauthorizedError } from "centrifuge";
 import { ChatError, errorOf, type Problem, problemOf } from "./errors.mjs";
 import type { Hub } from "./hub.mjs";
 import { byteLength, textOf } from "./json.mjs";
+import { SETTLE_MS } from "./tabs.mjs";
 import type { ConnectionSnapshot, ConnectOptions } from "./types.mjs";
 import type { Calls } from "./wire.mjs";
 
@@ -21,8 +22,8 @@ export const CONNECTING: ConnectionSnapshot = {
 };
 
 export interface Attempts {
-  /** Runs just before each attempt. It can throw, to end the call. */
-  before?: () => void;
+  /** Runs just before each attempt. It can put the attempt off for a moment, or throw to end the call. */
+  before?: () => "wait" | undefined;
   /** Runs after each attempt that is to be repeated. It may change the arguments. */
   failed?: (problem: Problem) => void;
 }
@@ -31,7 +32,9 @@ export interface Attempts {
 function claimsOf(token: string): { sub: string; calls?: unknown } {
   try {
     const binary = atob((token.split(".")[1] ?? "").replace(/-/g, "+").replace(/_/g, "/"));
-    const claims = JSON.parse(new TextDecoder().decode(Uint8Array.from(binary, (byte) => byte.charCodeAt(0))));
+    // React Native has no `TextDecoder`.
+    const escaped = binary.replace(/[%\x80-\xff]/g, (byte) => `%${byte.charCodeAt(0).toString(16)}`);
+    const claims = JSON.parse(decodeURIComponent(escaped));
     if (typeof claims.sub !== "string") throw new TypeError("`sub` is no string");
     return claims;
   } catch (cause) {
@@ -42,10 +45,12 @@ function claimsOf(token: string): { sub: string; calls?: unknown } {
 export class Socket {
   readonly client: Centrifuge;
   status = CONNECTING;
-  /** Runs when the user's name is first known. */
+  /** Runs when the user's name is first known, also after the chat's end. */
   onUser: (user: string) => void = () => undefined;
   /** Runs if the backend says that nobody is signed in, before any name is known. */
   onNobody: () => void = () => undefined;
+  /** The subscription to the user's news. */
+  news: Subscription | undefined;
   #calls: unknown;
   #knowsLimits = false;
   readonly #waiting = new Set<() => void>();
@@ -57,7 +62,7 @@ export class Socket {
     const timeout = options.timeout ?? TIMEOUT_MS;
     let given = token;
     const nextToken = async () => {
-      const next = given ?? (await this.#within(timeout, getToken?.()));
+      const next = given || (getToken ? await this.#within(timeout, getToken()) : null);
       given = undefined;
       return this.#accept(next);
     };
@@ -85,10 +90,10 @@ export class Socket {
   /** Refuses another user's token, which comes if somebody else has signed in with another tab. */
   #accept(answer: string | null | undefined): string {
     if (answer && typeof answer !== "string") throw new TypeError("getToken must return the token itself, as a string");
-    const token = answer?.trim();
-    const claims = token ? claimsOf(token) : undefined;
-    if (!token || !claims || claims.sub !== (this.status.user ?? claims.sub)) {
-      const message = token ? "another user has signed in" : "nobody is signed in";
+    const token = answer?.trim() ?? "";
+    const claims = answer === null ? undefined : claimsOf(token);
+    if (!claims || claims.sub !== (this.status.user ?? claims.sub)) {
+      const message = claims ? "another user has signed in" : "nobody is signed in";
       if (!this.#hub.isClosed) this.#end({ code: "signed_out", message });
       if (this.status.user === undefined) this.onNobody();
       throw new UnauthorizedError(message);
@@ -99,9 +104,14 @@ export class Socket {
   }
 
   setUser(user: string): void {
-    if (this.status.user !== undefined || this.#hub.isClosed) return;
+    if (this.status.user !== undefined) return;
     this.#update({ user });
     this.onUser(user);
+  }
+
+  /** Open chats load again when the news begin, so an earlier load would be in vain. */
+  get awaitsNews(): boolean {
+    return this.news?.state === "subscribing";
   }
 
   mayCall(method: keyof Calls): boolean {
@@ -156,19 +166,20 @@ export class Socket {
 
   /** Repeats `work` until it succeeds or is refused for good. */
   async retried<Result>(work: () => Promise<Result>, attempts: Attempts = {}): Promise<Result> {
-    for (let pauseMs = 250; ; pauseMs = Math.min(2 * pauseMs, MAX_PAUSE_MS)) {
+    for (let pauseMs = 250; ;) {
       while (this.status.state !== "connected") {
         if (this.#hub.isClosed) throw new ChatError("closed", "the chat is closed");
         await this.#pause();
       }
       try {
-        attempts.before?.();
-        return await work();
+        if (attempts.before?.() !== "wait") return await work();
+        await this.#pause(SETTLE_MS);
       } catch (cause) {
         const error = errorOf(cause);
         if (error.code !== "busy" && error.code !== "offline") throw error;
         attempts.failed?.(problemOf(error));
         if (this.status.state === "connected") await this.#pause(pauseMs * (0.5 + Math.random()));
+        pauseMs = Math.min(2 * pauseMs, MAX_PAUSE_MS);
       }
     }
   }

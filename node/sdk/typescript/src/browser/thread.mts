@@ -1,10 +1,10 @@
 /** One open conversation or room: its snapshot, and what the user can do in it. */
 
-import { changedMessages, type Request, type Send, unsentOf } from "./change.mjs";
+import { changedMessages, pendingOf, type Request, unsentOf } from "./change.mjs";
 import { Feed } from "./feed.mjs";
 import type { Hub } from "./hub.mjs";
-import { copyOf } from "./json.mjs";
-import { newId, type Outbox } from "./outbox.mjs";
+import { copyOf, newId } from "./json.mjs";
+import type { Outbox } from "./outbox.mjs";
 import { page } from "./page.mjs";
 import { Pages } from "./pages.mjs";
 import type { Rows } from "./rows.mjs";
@@ -18,12 +18,15 @@ const MAX_SEARCHED_OFFSETS = 300;
 const EMPTY_THREAD: ThreadSnapshot = {
   messages: [],
   unsent: [],
+  pending: [],
+  firstUnread: undefined,
   quiet: [],
   typing: [],
   present: [],
   participants: [],
   hasOlder: false,
   hasNewer: false,
+  loading: undefined,
   loaded: false,
   row: undefined,
   denied: false,
@@ -54,23 +57,26 @@ function snapshotOf({ socket, outbox, rows }: Parts, channel: string, { feed, pa
   const ahead = changes.filter(({ storedAt }) => storedAt === undefined || (storedAt > timeline.end && !feed.denial));
   const stored = timeline.messages;
   const ownIds = new Set(stored.filter((message) => message.user === socket.status.user).map((message) => message.id));
-  const unsent = ahead
-    .filter((change): change is Send => change.method === "send")
-    .filter((send) => !ownIds.has(send.id) && (!send.args.quiet || send.error));
-  const ofHistory = ahead.filter(({ args }) => "epoch" in args && args.epoch === feed.epoch);
+  const unsent = unsentOf(ahead).filter(({ id, quiet, error }) => !ownIds.has(id) && (!quiet || error));
+  const ofHistory = ahead.filter(
+    ({ args, error }) => !error && ((args as Position).epoch ?? feed.epoch) === feed.epoch,
+  );
   const row = rows.get(channel, changes);
-  const block = changes.findLast(({ method }) => method === "block" || method === "unblock");
+  const block = changes.findLast(({ method, error }) => !error && (method === "block" || method === "unblock"));
   const denied = feed.denial !== undefined;
   const refusal = outbox.refusal?.channel === channel ? outbox.refusal.problem : undefined;
   return {
     messages: ofHistory.reduce(changedMessages, stored),
-    unsent: unsent.map(unsentOf),
+    unsent,
+    pending: pendingOf(changes),
+    firstUnread: pages.firstUnread,
     quiet: pages.quiet.messages,
     typing: feed.people.typing,
     present: feed.people.present,
     participants: denied ? [] : feed.people.participants(row),
     hasOlder: timeline.hasOlder,
     hasNewer: timeline.hasNewer,
+    loading: pages.loading,
     loaded: pages.isLoaded || denied || pages.error !== undefined,
     row,
     denied,
@@ -95,7 +101,7 @@ export function prepareThread(parts: Parts, channel: string, options: ThreadOpti
     if (opened || hub.isClosed) return;
     parts.use();
     const feed = feeds.get(channel) ?? new Feed(parts, channel);
-    const pages = new Pages({ hub, socket, feed }, channel, options);
+    const pages = new Pages({ ...parts, feed }, channel, options);
     feeds.set(channel, feed);
     feed.followers.add(pages);
     opened = { feed, pages };
@@ -152,8 +158,9 @@ export function prepareThread(parts: Parts, channel: string, options: ThreadOpti
       const newest = pages.timeline.messages.at(-1)?.offset ?? 0;
       const offset = Number.isInteger(given) ? (given as number) : newest;
       deferred = page.document?.hidden ? { offset, epoch: feed.epoch } : undefined;
-      if (deferred || offset <= Math.max(pages.marked, rows.get(channel)?.read ?? 0)) return;
-      if (offset >= newest && !pages.timeline.hasNewer) pages.timeline.isLookingBack = false;
+      if (deferred) return;
+      if (offset >= newest) pages.lookAhead();
+      if (offset <= Math.max(pages.marked, rows.get(channel)?.read ?? 0)) return;
       pages.marked = Math.min(offset, pages.timeline.end);
       void add({ method: "read", args: target(pages.isLoaded ? pages.marked : offset) });
     },

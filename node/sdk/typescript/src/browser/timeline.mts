@@ -9,7 +9,7 @@ import { compareBytes, textOf } from "./json.mjs";
 import type { Message } from "./types.mjs";
 import type { Page, Publication } from "./wire.mjs";
 
-const MAX_MESSAGES = 1_000;
+export const MAX_MESSAGES = 1_000;
 const MAX_CHARACTERS = 8 << 20;
 
 export type Side = "older" | "newer";
@@ -66,6 +66,11 @@ export class Timeline {
 
   get hasNewer(): boolean {
     return this.to !== Infinity;
+  }
+
+  /** Returns whether the chat has further messages on that side. */
+  has(side: Side): boolean {
+    return side === "older" ? this.hasOlder : this.hasNewer;
   }
 
   /** Without `side`, the page is the timeline's first. */

@@ -7,9 +7,9 @@ import type { Problem } from "./errors.mjs";
 export interface ConnectOptions extends Partial<Omit<Options, "getToken">> {
   /** The gateway's port for users, such as `wss://chat.example.com/connection/websocket`. */
   url: string;
-  /** Asks your backend for the user's token. Return nothing if nobody is signed in. After an error, it is called again. */
+  /** Asks your backend for the user's token. Return `null` if nobody is signed in. After any other failure, it is called again. */
   getToken?: () => Promise<string | null | undefined> | string | null | undefined;
-  /** Keeps unsent messages. The default is `localStorage`, where that works. `null` keeps them only in memory. */
+  /** Keeps unsent messages and changes. The default is `localStorage`, where that works. `null` keeps them only in memory. */
   storage?: MessageStorage | null;
   /** The user's name, for a page that starts offline. The default is the name in the first token. */
   user?: string;
@@ -34,8 +34,8 @@ export interface Store<Snapshot> {
 }
 
 /**
- * One user's chat. Each change shows at once. Its promise rejects with a `ChatError` if it is refused, but you need not
- * wait for it, because the snapshots have the reason, too.
+ * One user's chat. Each change shows at once, and is saved until the cluster has it. Its promise rejects with a
+ * `ChatError` if it is refused, but you need not wait for it, because the snapshots have the reason, too.
  */
 export interface Chat {
   readonly connection: Store<ConnectionSnapshot>;
@@ -53,10 +53,17 @@ export interface Chat {
   blocks: () => Promise<string[]>;
   /** Returns all participants of a room, sorted by name. */
   participants: (channel: string) => Promise<Participant[]>;
+  /** Drops an unsent message or a pending change. One that was on its way may still arrive. */
+  discard: (id: string) => void;
   /** Connects again after the state "disconnected", with a new token of the same user. */
   reconnect: () => void;
-  /** Ends the connection and all threads. Unsent messages stay in the storage. */
+  /** Ends the connection and all threads. Unsent messages and pending changes stay in the storage. */
   close: () => void;
+  /**
+   * Ends the chat for good in all the user's tabs, empties its snapshots, and deletes what is unsent or pending. Throws if
+   * the storage refuses that. Call `connect` for the next user.
+   */
+  signOut: () => void;
   /** @internal */
   prepare: (channel: string, options: ThreadOptions) => Thread & { start: () => void; actions: ThreadActions };
 }
@@ -64,7 +71,7 @@ export interface Chat {
 export interface ConnectionSnapshot {
   /** The library leaves "connecting" by itself, and "disconnected" only after `reconnect`. */
   state: "connecting" | "connected" | "disconnected";
-  /** The user's name, once the first token has come. */
+  /** The user's name, from the first token until `signOut`. */
   user: string | undefined;
   /** The size of the largest message, in bytes. */
   maxBytes: number;
@@ -78,7 +85,7 @@ export interface List extends Store<ListSnapshot> {
 }
 
 export interface ListSnapshot {
-  /** The row with the newest message comes first, after rooms that show no message yet. Hidden rows are left out. */
+  /** In the cluster's order: first the row that last had a message, or that the user last joined. Hidden rows are left out. */
   rows: readonly Row[];
   /** The number for a badge: the unread messages outside muted rows, up to 1,000. */
   unread: number;
@@ -87,6 +94,8 @@ export interface ListSnapshot {
   hasMore: boolean;
   /** The unsent messages of all chats. */
   unsent: readonly Unsent[];
+  /** The other changes of all chats that the cluster lacks. */
+  pending: readonly Pending[];
   /** Why the user's last change was taken back, or why the list cannot load. */
   error: Problem | undefined;
 }
@@ -157,38 +166,64 @@ export interface Reaction {
   mine: boolean;
 }
 
-/** A message of the user that is not stored yet. */
-export interface Unsent {
-  /** The stored message gets the same id. */
+/** What the user has done, and the cluster lacks. */
+export interface Undelivered {
+  /** A message keeps this id when it is stored. */
   id: string;
   channel: string;
   time: number;
-  data: unknown;
-  /** Set for a quiet message. A thread lists one only if it was refused. */
-  quiet?: boolean;
   /** Why it waits, although the device is online. The library tries again by itself. */
   waiting?: Problem;
-  /** Why it was refused. It stays until `retry` or `discard`. */
+  /** Why it is only in memory, so that it would be lost with the tab. */
+  unsaved?: Problem;
+  /** Why it was refused. It stays until `discard`, and a message also until `retry`. */
   error?: Problem;
 }
 
+/** A message of the user that is not stored yet. */
+export interface Unsent extends Undelivered {
+  data: unknown;
+  /** Set for a quiet message. A thread lists one only if it was refused. */
+  quiet?: boolean;
+}
+
+/** Any other change, with its arguments. The snapshots show it as done unless it has an `error`. */
+export type Pending = Undelivered &
+  (
+    | { type: "edit"; offset: number; data: unknown }
+    | { type: "react"; offset: number; key: string; on: boolean }
+    | { type: "delete" | "read"; offset: number }
+    | { type: "report"; offset: number; reason: string }
+    | ({ type: "set" } & Settings)
+    | { type: "leave" }
+    | { type: "block" | "unblock"; user: string }
+  );
+
 export interface Participant {
   user: string;
-  /** The offset up to which they have read. */
+  /** The offset up to which they have read, or 0. */
   read: number;
+  /** The room's newest offset when they joined, unless that is 0. They have not read the messages up to it. */
+  joined_after?: number;
 }
 
 export interface ThreadOptions {
-  /** Opens at the message with this offset. The default is the newest messages. */
-  around?: number | undefined;
+  /** Opens at the message with this offset, or at the first unread one. The default is the newest messages. */
+  around?: number | "unread" | undefined;
   /** Also loads your application's quiet messages. */
   quiet?: boolean | undefined;
 }
+
+export type Loading = "page" | "older" | "newer";
 
 export interface ThreadSnapshot {
   /** Oldest first: at most 1,000 consecutive messages, or about 8 MB. */
   messages: readonly Message[];
   unsent: readonly Unsent[];
+  /** The user's other changes in this chat that the cluster lacks. */
+  pending: readonly Pending[];
+  /** With `around: "unread"`, the offset of the first message that was unread when the thread opened. */
+  firstUnread: number | undefined;
   /** With the option `quiet`, the quiet messages among the newest 50 offsets. */
   quiet: readonly Message[];
   /** The other users who are typing. */
@@ -200,6 +235,8 @@ export interface ThreadSnapshot {
   hasOlder: boolean;
   /** While this is true, new messages are not added. */
   hasNewer: boolean;
+  /** Which messages are being loaded. "page" stands for the first ones, and for those of a jump. */
+  loading: Loading | undefined;
   loaded: boolean;
   /** The chat's row, also a hidden one. A conversation has none before its first message. */
   row: Row | undefined;
@@ -218,7 +255,7 @@ export interface ThreadActions {
   send: (data: unknown, options?: { quiet?: boolean }) => Promise<void>;
   /** Sends a refused message again. */
   retry: (id: string) => Promise<void>;
-  /** Drops an unsent message. One that was on its way may still arrive. */
+  /** Drops an unsent message or a pending change. One that was on its way may still arrive. */
   discard: (id: string) => void;
   edit: (offset: number, data: unknown) => Promise<void>;
   /** Adds the user's reaction, or takes it back if `on` is false. */
@@ -230,9 +267,9 @@ export interface ThreadActions {
   markRead: (offset?: number) => void;
   /** Tells the others that the user is typing. Call it for each key. */
   type: () => void;
-  /** Loads 50 older messages. */
+  /** Loads 50 older messages, if there are any. Calls that come meanwhile share that load. */
   older: () => Promise<void>;
-  /** Loads 50 newer messages. */
+  /** The same for newer messages. */
   newer: () => Promise<void>;
   /** Makes `messages` have the message with this offset, such as a quoted one. */
   jumpTo: (offset: number) => Promise<void>;

@@ -24,6 +24,7 @@ export interface News {
   channel: string;
   offset: number;
   user?: string | null;
+  quiet?: boolean;
   /** The chat has lost records, such as by expiry. */
   shrunk?: boolean;
   conversation?: Row;
@@ -56,7 +57,7 @@ export interface Calls {
   blocks: [Paging, Paged & { blocks: string[] }];
   conversations: [Paging, Paged & { conversations: Row[]; unread_total: number }];
   conversation: [{ channel: string }, { conversation: Row | null }];
-  participants: [Paging & { channel: string }, Paged & { participants: Participant[] }];
+  participants: [Paging & { channel: string }, Paged & { participants: Required<Participant>[] }];
   messages: [{ channel: string; limit: number } & Window, Page];
-  history: [{ channel: string; limit: number }, { publications: Publication[]; offset: number }];
+  history: [{ channel: string; limit: number; before: number }, { publications: Publication[]; offset: number }];
 }

@@ -1,4 +1,8 @@
-/** The name of a conversation. This module must import nothing, because pages bundle it. */
+/**
+ * The name of a conversation. This module must import nothing, and use only what React Native has.
+ *
+ * `browser/conversation.mts` is a link to this file. So it is also compiled to an ES module, which pages need.
+ */
 
 const MAX_NAME_BYTES = 244;
 const MAX_TOPIC_BYTES = 249;
@@ -10,11 +14,16 @@ const MAX_TOPIC_BYTES = 249;
 const encoded = (text: string) =>
   Array.from(new TextEncoder().encode(text), (byte) => `%${byte.toString(16).toUpperCase().padStart(2, "0")}`).join("");
 
-/** Unlike `decodeURIComponent`, this function never throws. */
-const decoded = (text: string) =>
-  text.replace(/(%[0-9A-F]{2})+/gi, (run) =>
-    new TextDecoder().decode(Uint8Array.from(run.split("%").slice(1), (hex) => Number.parseInt(hex, 16))),
-  );
+/** Bytes that are no UTF-8 become the replacement character. */
+function decoded(text: string): string {
+  return text.replace(/(%[0-9A-F]{2})+/gi, (run) => {
+    try {
+      return decodeURIComponent(run);
+    } catch {
+      return "\uFFFD";
+    }
+  });
+}
 
 const byteLength = (text: string) => new TextEncoder().encode(text).length;
 

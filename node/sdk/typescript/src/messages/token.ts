@@ -10,7 +10,8 @@ export type UserCall = "participants" | "leave" | "block" | "unblock" | "delete"
 /** The same for the calls that need log format 8. */
 export type FurtherCall = "edit" | "react" | "set" | "blocks" | "report";
 
-const CALLS: (UserCall | FurtherCall)[] = [
+/** @internal */
+export const CALLS: (UserCall | FurtherCall)[] = [
   "participants",
   "leave",
   "block",
