@@ -1,44 +1,12 @@
 // Uses the example chat that docs/chat/chat.md explains.
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
-import { expect, type Page, type WebSocketRoute } from '@playwright/test';
+import { expect, type Page } from '@playwright/test';
 import { Centrifuge } from 'centrifuge';
 import { WebSocket } from 'ws';
 import { leaderOf } from '../fixtures/admin.ts';
-import { PHONE, Tab, test } from '../fixtures/chat.ts';
-import { ROOT } from '../fixtures/cluster.ts';
+import { expectAccessible, GUIDE, Network, PHONE, Tab, test } from '../fixtures/chat.ts';
 import { Flood } from '../fixtures/flood.ts';
-import { expectNoSidewaysScroll, violations } from '../fixtures/looks.ts';
 import { processesBelow } from '../fixtures/processes.ts';
 import { NGINX, startAppNginx } from '../fixtures/proxies.ts';
-
-const GUIDE = readFileSync(join(ROOT, 'docs/chat/chat.md'), 'utf8');
-
-/** A device's connection, which a test can cut. */
-class Network {
-  isUp = true;
-  readonly #sockets: WebSocketRoute[] = [];
-
-  readonly prepare = (page: Page) =>
-    page.context().routeWebSocket(/connection/, async (socket) => {
-      if (!this.isUp) return socket.close({ code: 3000 });
-      this.#sockets.push(socket);
-      socket.connectToServer();
-    });
-
-  async cut(): Promise<void> {
-    this.isUp = false;
-    for (const socket of this.#sockets.splice(0)) await socket.close({ code: 3000 });
-  }
-}
-
-async function expectAccessible({ page }: Tab, state: string): Promise<void> {
-  for (const colorScheme of ['dark', 'light'] as const) {
-    await page.emulateMedia({ colorScheme });
-    expect.soft(await violations(page), `${state}, ${colorScheme}`).toEqual([]);
-  }
-  await expectNoSidewaysScroll(page, state);
-}
 
 test('on phones, people talk in a group, react, delete and block, and a device that returns shows the same as a new one', { tag: '@more' }, async ({ example, device }) => {
   const network = new Network();
@@ -76,6 +44,7 @@ test('on phones, people talk in a group, react, delete and block, and a device t
   await network.cut();
   await ada.press('Details');
   await ada.press('Remove bob');
+  await ada.press('Yes, remove');
   await expectAccessible(ada, 'details');
   network.isUp = true;
   for (const tab of [fresh, bob]) {
@@ -89,7 +58,6 @@ test('on phones, people talk in a group, react, delete and block, and a device t
   await fresh.page.close();
   await bob.press('Details');
   await bob.press('Leave the group');
-  // The news may empty the list before the answer arrives, after which the page goes back to the list by itself.
   await expect(bob.page.locator('#no-chats')).toBeVisible();
 
   await bob.startConversation('ada');
@@ -193,15 +161,16 @@ test('a message without an answer is stored once, the page lists once for each c
   await ada.signIn(example.url, 'ada');
   await expect(page).toHaveTitle('(55) Chat');
   await ada.open('bob');
-  await expect(ada.messages).toHaveCount(50);
+  await expect(ada.messages.first()).toBeInViewport();
+  await ada.showNewest();
+  await expect(ada.messages.last()).toHaveText('54');
   await expect(page).toHaveTitle('Chat');
-  await ada.press('Older messages');
+  await ada.scrollTo('top');
   const texts = messages.map((_, number) => `${number}`);
   await expect(ada.messages).toHaveText(texts);
   await ada.write('once');
   await expect(page.locator('.preview')).toHaveText(['You: once']);
-  // The reconnect loads as many messages as were shown, so the oldest may give way to the new one.
-  await expect.poll(async () => (await ada.messages.allTextContents()).slice(-55)).toEqual([...texts.slice(1), 'once']);
+  await expect(ada.messages).toHaveText([...texts, 'once']);
   expect([...new Set(sends)]).toEqual(['"seen":55']);
   expect(lists).toBeLessThanOrEqual(2);
 
@@ -250,7 +219,8 @@ test('the page shows any data from any name, and why a message waits', { tag: '@
 
   isFull = true;
   await ada.write('Who are you?');
-  await expect(ada.unsent).toHaveText(['Who are you?Waiting: no disk space']);
+  await expect(ada.unsent).toHaveText(['Who are you?Waiting for the server…']);
+  await expect(ada.page.locator('#connection')).toHaveText('The server is busy. 1 change is waiting.');
   isFull = false;
   await expect(ada.page.locator('#messages .mine p')).toHaveText(['Who are you?']);
   await expect((await device('é #<b>:*%')).page).toHaveTitle('(1) Chat');
@@ -282,7 +252,7 @@ test('what two tabs wrote offline is sent once and in order after both were clos
   await expect(bob.messages).toHaveText(['before', 'meanwhile', ...lines]);
 });
 
-test('people rename, edit, mute and report, the filter refuses a word, and drafts and the place of a reader stay', { tag: '@more' }, async ({ example, device }) => {
+test('people rename, edit, mute and report, and drafts and the place of a reader stay', { tag: '@more' }, async ({ example, device }) => {
   const withoutStorage = (page: Page) =>
     page.addInitScript(() => Object.defineProperty(window, 'localStorage', { get: () => { throw new Error('forbidden'); } }));
   const failingOnce = (page: Page) => page.route('**/token?*', (route) => route.fulfill({ status: 502, body: 'Bad Gateway' }), { times: 1 });
@@ -296,15 +266,9 @@ test('people rename, edit, mute and report, the filter refuses a word, and draft
 
   await ada.write('Monday?');
   await ada.chooseField('Monday?', 'Edit', 'Sunday?');
-  await expect(bob.page.locator('#messages li')).toHaveText([/Sunday\?Edited/]);
-  await ada.chooseField('Sunday?', 'Edit', 'Turnip day?');
-  await expect(ada.page.locator('#problem')).toContainText('No turnips, please.');
-  await expect(ada.messages).toHaveText(['Sunday?']);
-  await ada.write('Bring a turnip');
-  await expect(ada.unsent).toContainText('Not sent: No turnips, please.');
-  await ada.press('Discard');
+  await expect(bob.page.locator('#messages .bubble')).toHaveText([/Sunday\?Edited/]);
   await ada.write('x'.repeat(300_000));
-  await expect(ada.unsent).toContainText('Not sent: a message has at most 65536 bytes');
+  await expect(ada.unsent).toContainText('Not sent. The text is too long.');
   await ada.press('Discard');
 
   await bob.chooseField('Sunday?', 'What is wrong with it?', 'Too early');
@@ -325,13 +289,14 @@ test('people rename, edit, mute and report, the filter refuses a word, and draft
   await example.post('/api/batch', JSON.stringify({ messages }));
   await expect(bob.page).toHaveTitle('(120) Chat');
   await bob.open('ada');
-  await expect(bob.messages.last()).toBeInViewport();
+  await bob.showNewest();
+  await expect(bob.messages.getByText('line 119')).toBeInViewport();
   await expect(bob.page.getByPlaceholder('Message')).toHaveValue('');
   const anchor = bob.messages.getByText('line 70', { exact: true });
-  await bob.page.getByRole('button', { name: 'Older messages' }).scrollIntoViewIfNeeded();
-  const { y } = (await anchor.boundingBox())!;
-  await bob.press('Older messages');
+  await bob.scrollTo('top');
   await expect(bob.messages).toHaveCount(100);
+  await expect(anchor).toBeInViewport();
+  const { y } = (await anchor.boundingBox())!;
   await ada.open('bob');
   await ada.write('While you read');
   await expect(bob.messages).toHaveCount(101);
@@ -355,7 +320,7 @@ test('people rename, edit, mute and report, the filter refuses a word, and draft
 
 test('only the owner changes a group, and the backend refuses bad requests', async ({ example, request }) => {
   const post = (user: string, data: unknown) => request.post(`${example.url}/groups`, { params: { user }, data });
-  const { channel } = await (await post('ada', { action: 'create', title: 'a.b: *> %41' })).json();
+  const { channel } = await (await post('ada', { action: 'create', id: '1', title: 'a.b: *> %41' })).json();
   const cases: [string, unknown, number][] = [
     ['ada', { action: 'add', channel, user: 'bob' }, 200],
     ['bob', { action: 'add', channel, user: 'eve' }, 403],
@@ -365,7 +330,10 @@ test('only the owner changes a group, and the backend refuses bad requests', asy
     ['ada', { action: 'add', channel: 'dm:ada:bob', user: 'eve' }, 400],
     ['ada', { action: 'add', channel, user: { toString: 1 } }, 400],
     ['ada', { action: 'rename', channel, user: 'bob' }, 400],
-    ['ada', { action: 'create', title: 'x'.repeat(300) }, 400],
+    ['ada', { action: 'kick', channel, user: 'ada' }, 400],
+    ['bob', { action: 'delete', channel }, 403],
+    ['ada', { action: 'create', id: '2', title: 'x'.repeat(300) }, 400],
+    ['ada', { action: 'create', title: 'no id' }, 400],
     ['ada', undefined, 400],
     ['assistant', { action: 'create', title: 'mine' }, 401],
   ];
@@ -410,7 +378,7 @@ test('two people chat through nginx with TLS, while a third floods the port and 
   const context = await browser.newContext({ ignoreHTTPSErrors: true });
   const [ada, bob] = [new Tab(await context.newPage()), new Tab(await context.newPage())];
   await example.run('openssl', .../sudo openssl (.*)/.exec(GUIDE)![1]!.split(' '));
-  await startAppNginx(cluster, { tls, app, backend: cluster.ports.proxy });
+  await startAppNginx(cluster, { tls, app, backends: [cluster.ports.proxy] });
   const flood = new Flood(tls, await example.run('wiber', 'token', 'eve'), 'dm:ada:eve');
   try {
     await expect.poll(() => [...flood.refusals], { timeout: 60_000 }).toContain(429);

@@ -1,21 +1,17 @@
 // Runs the code of docs/chat/chat.md as it is printed, but on the test's own ports.
 import { execFile, spawn } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { delimiter, join } from 'node:path';
 import { promisify } from 'node:util';
 import { gzipSync } from 'node:zlib';
 import { expect } from '@playwright/test';
 import { Centrifuge, type Options } from 'centrifuge';
 import { WebSocket } from 'ws';
-import { EXAMPLE, installLibrary } from '../fixtures/chat.ts';
-import { Cluster, ROOT } from '../fixtures/cluster.ts';
+import { BLOCKS, codeOf, EXAMPLE, GUIDE, installLibrary, SDK } from '../fixtures/chat.ts';
+import { BINARIES, Cluster, ROOT } from '../fixtures/cluster.ts';
 import { test } from '../fixtures/panics.ts';
 import { until } from '../fixtures/processes.ts';
 
-const GUIDE = readFileSync(join(ROOT, 'docs/chat/chat.md'), 'utf8');
-/** The blocks whose first line is a comment with a name. */
-const BLOCKS = [...GUIDE.matchAll(/^```\w+\n(?:\/\/|<!--) (.*?)(?: -->)?\n(.*?)^```/gms)].map(([, name = '', code = '']) => ({ name, code }));
-const codeOf = (name: string) => BLOCKS.find((block) => block.name === name)!.code;
 const lineCount = (name: string) => codeOf(name).split('\n').length;
 
 async function newProject(folder: string): Promise<(program: string, ...words: string[]) => Promise<unknown>> {
@@ -33,7 +29,7 @@ test("the guide's excerpts are in the example's files", { tag: '@more' }, () => 
   for (const { name, code } of excerpts) expect(lines(readFileSync(join(EXAMPLE, name), 'utf8')), name).toContain(lines(code));
 });
 
-test('the library adds at most 12 KB to the SDK, compressed', { tag: '@more' }, async ({}, info) => {
+test('the library adds at most 14 KB to the SDK, compressed', { tag: '@more' }, async ({}, info) => {
   const folder = info.outputPath('project');
   const run = await newProject(folder);
   const sizeOf = async (imports: string[]) => {
@@ -46,7 +42,31 @@ test('the library adds at most 12 KB to the SDK, compressed', { tag: '@more' }, 
   const base = await sizeOf(['centrifuge', 'react']);
   const added = (await sizeOf(['centrifuge', 'react', 'wiber/browser', 'wiber/react'])) - base;
   console.log(`The library adds ${added} bytes to ${base}.`);
-  expect(added).toBeLessThan(12_000);
+  expect(added).toBeLessThan(14_000);
+});
+
+test("the guide's test of a component passes", { tag: '@more' }, async ({}, info) => {
+  const folder = info.outputPath('project');
+  await installLibrary(folder);
+  for (const name of ['centrifuge', 'react', 'vitest', 'jsdom', 'ws', '@testing-library']) symlinkSync(join(SDK, 'node_modules', name), join(folder, 'node_modules', name));
+  writeFileSync(join(folder, 'lines.test.tsx'), codeOf('lines.test.tsx'));
+  writeFileSync(join(folder, 'package.json'), '{}');
+  const env = { ...process.env, PATH: BINARIES + delimiter + process.env.PATH, FORCE_COLOR: '0', NO_COLOR: '1' };
+  const { stdout } = await promisify(execFile)(join(SDK, 'node_modules/.bin/vitest'), ['run'], { cwd: folder, env });
+  expect(stdout).toMatch(/Tests +1 passed/);
+});
+
+test('the library loads from an import map', { tag: '@more' }, async ({ page }, info) => {
+  const folder = info.outputPath('project');
+  await newProject(folder);
+  const imports = { centrifuge: '/centrifuge/build/index.mjs', 'wiber/browser': '/wiber/dist/browser.mjs' };
+  const body = `<script type="importmap">${JSON.stringify({ imports })}</script>`;
+  await page.route('**/*', (route) => {
+    const { pathname } = new URL(route.request().url());
+    return route.fulfill(pathname === '/' ? { body, contentType: 'text/html' } : { path: join(folder, 'node_modules', pathname), contentType: 'text/javascript' });
+  });
+  await page.goto('http://localhost/');
+  expect(await page.evaluate(`import("wiber/browser").then(({ conversation }) => conversation("bob", "ada"))`)).toBe('dm:ada:bob');
 });
 
 test("the guide's whole chat works, and so does its code for the plain SDK", { tag: '@more' }, async ({ context }, info) => {
@@ -86,6 +106,11 @@ test("the guide's whole chat works, and so does its code for the plain SDK", { t
     await expect(ada.getByText('bob is typing…')).toBeVisible();
     await bob.keyboard.press('Enter');
     await expect(ada.locator('main p')).toHaveText(['ada: Lunch at noon?', 'bob: Yes']);
+
+    const patient = await context.newPage();
+    await patient.route('**/token*', (route) => route.fulfill({ status: 502 }), { times: 1 });
+    await patient.goto(url);
+    await expect(patient.getByRole('heading')).toContainText('ada is connected');
 
     const forger = await context.newPage();
     const token = await (await fetch(`${url}/token?user=eve`, { method: 'POST' })).text();

@@ -19,7 +19,7 @@ test('a page with 500 subscriptions loses its slow link, and goes on', { tag: '@
   const certificate = '-x509 -newkey rsa:2048 -nodes -subj /CN=localhost -keyout privkey.pem -out fullchain.pem';
   execFileSync('openssl', ['req', ...certificate.split(' ')], { cwd: rig.cluster.folder, stdio: 'pipe' });
   const tls = rig.cluster.ports.proxy;
-  await startAppNginx(rig.cluster, { tls, app: rig.gateways[0].appPort, backend: rig.gateways[0].port });
+  await startAppNginx(rig.cluster, { tls, app: rig.gateways[0].appPort, backends: [rig.gateways[0].port] });
   const link = new SlowLink({ targetPort: tls, bytesPerSecond: 50_000, oneWayMs: 50 });
   rig.defer(() => link.close());
   rig.defer(() => page.disconnect());

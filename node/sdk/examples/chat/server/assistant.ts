@@ -8,11 +8,13 @@ const DRAFT_EVERY_MS = 200;
 
 const chat = new Chat();
 
-export async function answer({ channel, offset }: MessageJob, job: Job) {
+export async function answer(job: Job<MessageJob>) {
+  const { channel, offset } = job.data;
   const question = await chat.message(channel, offset);
   if (typeof question?.data !== "string") return;
   const draft = { headers: { sender: ASSISTANT, "wiber-quiet": "true" }, ttlMs: 60_000 };
-  let [text, draftedAt] = ["", 0];
+  let text = "";
+  let draftedAt = 0;
   for await (const piece of askModel(question.data)) {
     text += piece;
     if (Date.now() - draftedAt < DRAFT_EVERY_MS) continue;

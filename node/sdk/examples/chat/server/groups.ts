@@ -1,7 +1,7 @@
-// The route POST /groups: creates or renames a group, adds a person or kicks one. Wiber enforces the list of
-// participants, and this file decides who may change it.
+// The route POST /groups: creates, renames or deletes a group, adds a person or kicks one. Wiber enforces the list of
+// participants, and this file decides who may change it. Each request is safe to repeat.
 
-import { randomBytes } from "node:crypto";
+import { hash } from "node:crypto";
 import type { Request, Response } from "express";
 import { Chat, conversation } from "wiber";
 import { isUser, userOf } from "./login.ts";
@@ -9,7 +9,7 @@ import { isUser, userOf } from "./login.ts";
 /** A group of this size accepts no further person. The page lists only one page of participants. */
 const MAX_PEOPLE = 100;
 const TITLE = /^[^\p{Cc}\p{Cs}]{1,40}$/u;
-const GROUP = /^group\.[0-9a-f]{16}$/;
+const GROUP = /^group\.[0-9a-f]{16,32}$/;
 
 const chat = new Chat();
 
@@ -27,7 +27,7 @@ export async function groups(request: Request, response: Response) {
     const me = userOf(request);
     if (!me) throw new Refusal(401, "Sign in first.");
     const body = request.body ?? {};
-    response.json({ channel: body.action === "create" ? await create(me, body.title) : await change(me, body) });
+    response.json({ channel: body.action === "create" ? await create(me, body) : await change(me, body) });
   } catch (error) {
     if (!(error instanceof Refusal)) throw error;
     response.status(error.status).json({ error: error.message });
@@ -39,8 +39,10 @@ function checkedTitle(title: unknown) {
   throw new Refusal(400, "A group's name has 1 to 40 characters.");
 }
 
-async function create(owner: string, title: unknown) {
-  const channel = `group.${randomBytes(8).toString("hex")}`;
+/** The page gives each new group an `id`, so that a repeated request meets the same group. */
+async function create(owner: string, { id, title }: Record<string, unknown>) {
+  if (typeof id !== "string") throw new Refusal(400, "A new group needs an id.");
+  const channel = `group.${hash("sha256", JSON.stringify([owner, id])).slice(0, 32)}`;
   await chat.setRoomData(channel, { title: checkedTitle(title), owner });
   await chat.addParticipant(channel, owner);
   return channel;
@@ -48,14 +50,18 @@ async function create(owner: string, title: unknown) {
 
 async function change(me: string, { action, channel, user, title }: Record<string, unknown>) {
   if (typeof channel !== "string" || !GROUP.test(channel)) throw new Refusal(400, "There is no such group.");
-  const group = Object((await chat.conversation(channel, me))?.data);
+  const row = await chat.conversation(channel, me);
+  if (!row && action === "delete") return channel; // it has left the owner's list already
+  const group = Object(row?.data);
   if (group.owner !== me) throw new Refusal(403, "Only the group's owner may do that.");
   if (action === "rename") {
     await chat.setRoomData(channel, { ...group, title: checkedTitle(title) });
+  } else if (action === "delete") {
+    await chat.deleteRoom(channel);
   } else if (action === "add" && isUser(user)) {
     await checkMayAdd(me, channel, user);
     await chat.addParticipant(channel, user);
-  } else if (action === "kick" && isUser(user)) {
+  } else if (action === "kick" && isUser(user) && user !== me) {
     await chat.removeParticipant(channel, user);
   } else {
     throw new Refusal(400, "There is no such action or person.");

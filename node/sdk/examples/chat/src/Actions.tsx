@@ -3,14 +3,14 @@
 import { useState } from "react";
 import { type Message, textOf } from "wiber/browser";
 import type { OpenThread } from "wiber/react";
-import { me } from "./chat";
-import { Dialog, Field, useAction } from "./parts";
+import { Dialog, Field, useAction } from "./dialogs";
+import { me } from "./session";
 
 export const EMOJIS = ["❤️", "👍", "😂", "😮", "😢"];
 
 export function Actions({ message, thread, onClose }: { message: Message; thread: OpenThread; onClose: () => void }) {
   const { offset, user, data, reactions } = message;
-  const [error, run] = useAction();
+  const [progress, run] = useAction();
   const [isReported, setReported] = useState(false);
 
   /** The change shows at once. If it is refused, the thread takes it back and has the reason. */
@@ -26,7 +26,7 @@ export function Actions({ message, thread, onClose }: { message: Message; thread
     });
 
   return (
-    <Dialog label="Actions" error={error} onClose={onClose}>
+    <Dialog label="Actions" progress={progress} onClose={onClose}>
       <blockquote id="quote" dir="auto">
         {textOf(data)}
       </blockquote>
@@ -50,8 +50,9 @@ export function Actions({ message, thread, onClose }: { message: Message; thread
           <Field
             label="Edit"
             button="Save"
+            hasLines
             defaultValue={textOf(data)}
-            onSubmit={(text) => change(() => thread.edit(offset, text))}
+            onSubmit={(text) => change(() => text !== data && thread.edit(offset, text))}
           />
           <button className="danger" type="button" onClick={() => change(() => thread.remove(offset))}>
             Delete for everybody

@@ -6,24 +6,23 @@ import { ChatList } from "./ChatList";
 import { chat } from "./chat";
 import { OpenChat } from "./OpenChat";
 
-const STATES = { connecting: "Connecting…", connected: "", disconnected: "Disconnected. Reload the page to sign in." };
-
 function onHashChange(listener: () => void) {
   addEventListener("hashchange", listener);
   return () => removeEventListener("hashchange", listener);
 }
 
 export function App() {
-  const { state } = useConnection(chat);
+  const { user } = useConnection(chat);
   const { unread } = useList(chat);
   const channel = useSyncExternalStore(onHashChange, () => new URLSearchParams(location.hash.slice(1)).get("chat"));
   useEffect(() => {
     document.title = unread ? `(${unread}) Chat` : "Chat";
   }, [unread]);
+  if (!user) return null;
   return (
     <>
       <p id="connection" role="status">
-        {STATES[state]}
+        <Connection />
       </p>
       <main className={channel ? "in-thread" : ""}>
         <ChatList open={channel} />
@@ -35,6 +34,22 @@ export function App() {
           </p>
         )}
       </main>
+    </>
+  );
+}
+
+/** Says why the user's messages and changes do not leave. */
+function Connection() {
+  const { state } = useConnection(chat);
+  const { unsent, pending } = useList(chat);
+  const open = [...unsent, ...pending.filter(({ type }) => type !== "read")].filter(({ error }) => !error);
+  if (state === "disconnected") return "Disconnected. Reload the page, or sign in again.";
+  if (state === "connected" && !open.some(({ waiting }) => waiting)) return null;
+  return (
+    <>
+      {state === "connecting" ? "Connecting…" : "The server is busy."}
+      {open.length > 0 && ` ${open.length === 1 ? "1 change is" : `${open.length} changes are`} waiting.`}
+      {open.some(({ unsaved }) => unsaved) && " Keep this tab open, because the browser cannot save them."}
     </>
   );
 }

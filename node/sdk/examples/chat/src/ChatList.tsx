@@ -1,14 +1,17 @@
-// The list of chats, and the dialog that starts one.
+// The list of chats, the dialog that starts one, and signing out.
 
 import { type CSSProperties, useEffect, useRef, useState } from "react";
 import { conversation, type Row } from "wiber/browser";
 import { useList } from "wiber/react";
-import { changeGroup, chat, me } from "./chat";
+import { changeGroup, chat } from "./chat";
+import { Confirm, Dialog, Field, useAction } from "./dialogs";
 import { hashOf, titleOf } from "./names";
-import { Badge, Dialog, Field, Time, useAction } from "./parts";
+import { Badge, moveFocus, Time, Unseen } from "./parts";
+import { WAITING } from "./sentences";
+import { me } from "./session";
 
 export function ChatList({ open }: { open: string | null }) {
-  const { rows, unsent, unread, loaded, hasMore } = useList(chat);
+  const { rows, unsent, pending, unread, loaded, hasMore } = useList(chat);
   const [isStarting, setStarting] = useState(false);
   const heading = useRef<HTMLHeadingElement>(null);
   useEffect(() => {
@@ -16,9 +19,13 @@ export function ChatList({ open }: { open: string | null }) {
   }, [open]);
 
   const byChannel = new Map(rows.map((row) => [row.channel, row]));
-  const waiting = new Set(unsent.map((message) => message.channel));
+  const notes = new Map<string, string>();
+  for (const { channel, error } of pending) if (error) notes.set(channel, "A change has failed");
+  for (const { channel, error } of unsent) notes.set(channel, error ? "Not sent" : "Not sent yet");
   // A conversation gets its row only with its first stored message.
-  const channels = [...waiting].filter((channel) => !byChannel.has(channel)).concat([...byChannel.keys()]);
+  const channels = [...notes.keys()].filter((channel) => !byChannel.has(channel)).concat([...byChannel.keys()]);
+  // The list is one stop of the Tab key, and the arrow keys move within it.
+  const stop = open && channels.includes(open) ? open : channels[0];
   return (
     <section id="chats" aria-label="Chats">
       <header>
@@ -27,18 +34,24 @@ export function ChatList({ open }: { open: string | null }) {
             Chats <Badge unread={unread} />
           </h1>
           <p>
-            Signed in as <bdi>{me}</bdi>
+            <Unseen>Signed in as </Unseen>
+            <bdi>{me}</bdi>
           </p>
         </div>
+        <SignOut />
         <button className="primary" type="button" onClick={() => setStarting(true)}>
           New chat
         </button>
       </header>
-      <ul id="list">
+      <ul id="list" onKeyDown={(event) => moveFocus(event, "a")}>
         {channels.map((channel) => (
           <li key={channel}>
-            <a href={hashOf(channel)} aria-current={channel === open ? "page" : undefined}>
-              <Summary channel={channel} row={byChannel.get(channel)} isUnsent={waiting.has(channel)} />
+            <a
+              href={hashOf(channel)}
+              aria-current={channel === open ? "page" : undefined}
+              tabIndex={channel === stop ? 0 : -1}
+            >
+              <Summary channel={channel} row={byChannel.get(channel)} note={notes.get(channel)} />
             </a>
           </li>
         ))}
@@ -48,6 +61,7 @@ export function ChatList({ open }: { open: string | null }) {
           More chats
         </button>
       )}
+      {!loaded && <p className="hint">{WAITING}</p>}
       {loaded && channels.length === 0 && (
         <p id="no-chats" className="hint">
           No chats yet. Write to somebody, or to “assistant”.
@@ -58,7 +72,28 @@ export function ChatList({ open }: { open: string | null }) {
   );
 }
 
-function Summary({ channel, row, isUnsent }: { channel: string; row: Row | undefined; isUnsent: boolean }) {
+function SignOut() {
+  const { unsent, pending } = useList(chat);
+  const [isAsking, setAsking] = useState(false);
+  const wouldLose = unsent.length > 0 || pending.some(({ type, error }) => type !== "read" && !error);
+  return (
+    <>
+      <button className="plain" type="button" onClick={() => (wouldLose ? setAsking(true) : chat.signOut())}>
+        Sign out
+      </button>
+      {isAsking && (
+        <Confirm
+          question="Some of your messages or changes are not sent yet. Signing out deletes them."
+          button="Sign out anyway"
+          onYes={chat.signOut}
+          onClose={() => setAsking(false)}
+        />
+      )}
+    </>
+  );
+}
+
+function Summary({ channel, row, note }: { channel: string; row: Row | undefined; note: string | undefined }) {
   const title = titleOf(channel, row);
   const hue = [...title].reduce((hash, letter) => (hash * 31 + letter.charCodeAt(0)) % 360, 0);
   return (
@@ -69,7 +104,7 @@ function Summary({ channel, row, isUnsent }: { channel: string; row: Row | undef
       <strong>
         <bdi>{title}</bdi>
       </strong>
-      <span className="preview">{isUnsent ? "Not sent yet" : <Preview row={row} />}</span>
+      <span className="preview">{note ?? <Preview row={row} />}</span>
       {row?.last && <Time ms={row.last.time} />}
       {row?.muted ? (
         <small className="muted">Muted{row.unread > 0 && ` · ${row.unread}`}</small>
@@ -95,14 +130,15 @@ function Preview({ row }: { row: Row | undefined }) {
 }
 
 function NewChat({ onClose }: { onClose: () => void }) {
-  const [error, run] = useAction();
-  const open = (find: () => string | Promise<string>) =>
-    run(async () => {
-      location.hash = hashOf(await find());
+  const [progress, run] = useAction();
+  const [id] = useState(() => `${Math.random()}`);
+  const open = (find: (signal: AbortSignal) => string | Promise<string>) =>
+    run(async (signal) => {
+      location.hash = hashOf(await find(signal));
       onClose();
     });
   return (
-    <Dialog label="New chat" error={error} onClose={onClose}>
+    <Dialog label="New chat" progress={progress} onClose={onClose}>
       <h2>New chat</h2>
       {/* A conversation needs no backend: its first message creates it. */}
       <Field
@@ -116,7 +152,7 @@ function NewChat({ onClose }: { onClose: () => void }) {
         label="Or name a new group"
         button="Create"
         maxLength={40}
-        onSubmit={(title) => open(() => changeGroup({ action: "create", title }))}
+        onSubmit={(title) => open((signal) => changeGroup({ action: "create", id, title }, signal))}
       />
     </Dialog>
   );

@@ -1,34 +1,41 @@
-// The field for writing. Each chat keeps its draft while the page is open.
+// The field for writing. Each chat keeps its draft.
 
 import { type SyntheticEvent, useState } from "react";
 import type { OpenThread } from "wiber/react";
+import { chat } from "./chat";
+import { submitOnEnter } from "./parts";
+import { draftOf, keepDraft } from "./session";
 
-const drafts = new Map<string, string>();
+const unsentCount = () => chat.list.getSnapshot().unsent.length;
 
-export function Composer({ channel, thread }: { channel: string; thread: OpenThread }) {
-  const [text, setText] = useState(drafts.get(channel) ?? "");
+export function Composer({ channel, thread, onSend }: { channel: string; thread: OpenThread; onSend: () => void }) {
+  const [text, setText] = useState(() => draftOf(channel));
 
   function keep(draft: string) {
-    drafts.set(channel, draft);
+    keepDraft(channel, draft);
     setText(draft);
   }
 
   function send(event: SyntheticEvent) {
     event.preventDefault();
-    thread.send(text);
-    keep("");
+    if (!text.trim()) return;
+    const earlier = unsentCount();
+    thread.send(text.trim());
+    // A full outbox takes no message, so the field keeps its text.
+    if (unsentCount() !== earlier) keep("");
+    onSend();
   }
 
   return (
     <form id="write" onSubmit={send}>
-      <input
+      <textarea
         aria-label="Message"
         placeholder="Message"
         dir="auto"
-        autoComplete="off"
+        rows={1}
         enterKeyHint="send"
-        required
         value={text}
+        onKeyDown={submitOnEnter}
         onChange={(event) => {
           keep(event.target.value);
           thread.type();

@@ -1,8 +1,8 @@
-import { Dialog, Field } from "./parts";
+import { Dialog, Field } from "./dialogs";
 
 export function Login() {
   function signIn(user: string) {
-    location.search = `${new URLSearchParams({ user })}`;
+    location.replace(`?${new URLSearchParams({ user })}${location.hash}`);
   }
   return (
     <Dialog label="Sign in">

@@ -1,48 +1,39 @@
 // The bubbles: stored messages, the assistant's growing answer, and what is not sent yet.
 
-import { useState } from "react";
-import { type Message, textOf, type Unsent } from "wiber/browser";
+import { Fragment, memo, useState } from "react";
+import { hasRead, type Message, textOf } from "wiber/browser";
 import type { OpenThread } from "wiber/react";
 import { Actions, EMOJIS } from "./Actions";
-import { me } from "./chat";
 import { ASSISTANT } from "./names";
 import { Time } from "./parts";
+import { me } from "./session";
+import { UnsentBubble } from "./Undelivered";
 
 export function Messages({ thread }: { thread: OpenThread }) {
-  const { messages, unsent, quiet, participants, row } = thread;
+  const { messages, unsent, quiet, participants, row, firstUnread, hasNewer } = thread;
   const [chosenOffset, choose] = useState<number>();
   const chosen = messages.find((message) => message.offset === chosenOffset);
-  const newest = messages.at(-1);
-  const draft = quiet.findLast(({ user, offset }) => user === ASSISTANT && offset > (newest?.offset ?? 0));
-  const readByOthers = Math.max(0, ...participants.filter(({ user }) => user !== me).map(({ read }) => read));
-  const lastRead = messages.findLast(({ user, offset }) => user === me && offset <= readByOthers);
+  const newest = hasNewer ? undefined : messages.at(-1);
+  const draft = newest && quiet.findLast(({ user, offset }) => user === ASSISTANT && offset > newest.offset);
+  const others = participants.filter(({ user }) => user !== me);
+  const lastRead = messages.findLast(({ user, offset }) => user === me && others.some((each) => hasRead(each, offset)));
 
   return (
     <>
       <ol id="messages">
-        {messages.map((message, at) => {
-          const { offset, user, time, data, edited } = message;
-          const beginsTurn = user !== messages[at - 1]?.user;
-          return (
-            <li key={offset} className={`${user === me ? "mine" : ""} ${beginsTurn ? "turn" : ""}`}>
-              <div className="bubble">
-                <strong className={beginsTurn && user !== me && row?.room ? "" : "unseen"}>
-                  {user === me ? "You" : <bdi>{user}</bdi>}
-                </strong>
-                <p dir="auto">{textOf(data)}</p>
-                <small>
-                  {edited && "Edited · "}
-                  <Time ms={time} />
-                  {message === lastRead && " · Read"}
-                </small>
-              </div>
-              <button className="more" type="button" aria-label="Actions" onClick={() => choose(offset)}>
-                ⋯
-              </button>
-              <Reactions message={message} thread={thread} />
-            </li>
-          );
-        })}
+        {messages.map((message, at) => (
+          <Fragment key={message.offset}>
+            {message.offset === firstUnread && <li id="unread">New messages</li>}
+            <Bubble
+              message={message}
+              beginsTurn={message.user !== messages[at - 1]?.user || message.offset === firstUnread}
+              isInRoom={row?.room === true}
+              isRead={message === lastRead}
+              choose={choose}
+              react={thread.react}
+            />
+          </Fragment>
+        ))}
         {draft && (
           <li className="turn">
             <div className="bubble">
@@ -65,43 +56,43 @@ export function Messages({ thread }: { thread: OpenThread }) {
   );
 }
 
-function Reactions({ message, thread }: { message: Message; thread: OpenThread }) {
+interface BubbleProps {
+  message: Message;
+  beginsTurn: boolean;
+  isInRoom: boolean;
+  isRead: boolean;
+  choose: (offset: number) => void;
+  react: OpenThread["react"];
+}
+
+/** Its buttons are no stops of the Tab key. The arrow keys reach "Actions", whose dialog has the reactions, too. */
+const Bubble = memo(({ message, beginsTurn, isInRoom, isRead, choose, react }: BubbleProps) => {
+  const { offset, user, time, data, edited } = message;
   // Another program can react with any text.
   const reactions = message.reactions?.filter(({ key }) => EMOJIS.includes(key));
   return (
-    <div className="reactions">
-      {reactions?.map(({ key, count, mine }) => (
-        <button key={key} type="button" aria-pressed={mine} onClick={() => thread.react(message.offset, key, !mine)}>
-          {key} {count}
-        </button>
-      ))}
-    </div>
-  );
-}
-
-function UnsentBubble({ message: { id, data, waiting, error }, thread }: { message: Unsent; thread: OpenThread }) {
-  return (
-    <li className="mine">
+    <li data-offset={offset} className={`${user === me ? "mine" : ""} ${beginsTurn ? "turn" : ""}`}>
       <div className="bubble">
+        <strong className={beginsTurn && user !== me && isInRoom ? "" : "unseen"}>
+          {user === me ? "You" : <bdi>{user}</bdi>}
+        </strong>
         <p dir="auto">{textOf(data)}</p>
-        {error ? (
-          <small role="alert">
-            {error.code === "uncertain" ? "Perhaps not sent" : "Not sent"}: {error.message}
-          </small>
-        ) : (
-          <small>{waiting ? `Waiting: ${waiting.message}` : "Sending…"}</small>
-        )}
+        <small>
+          {edited && "Edited · "}
+          <Time ms={time} />
+          {isRead && " · Read"}
+        </small>
       </div>
-      {error && (
-        <div className="choices">
-          <button type="button" onClick={() => thread.retry(id)}>
-            Send again
+      <button className="more" type="button" aria-label="Actions" tabIndex={-1} onClick={() => choose(offset)}>
+        ⋯
+      </button>
+      <div className="reactions">
+        {reactions?.map(({ key, count, mine }) => (
+          <button key={key} type="button" aria-pressed={mine} tabIndex={-1} onClick={() => react(offset, key, !mine)}>
+            {key} {count}
           </button>
-          <button type="button" onClick={() => thread.discard(id)}>
-            Discard
-          </button>
-        </div>
-      )}
+        ))}
+      </div>
     </li>
   );
-}
+});

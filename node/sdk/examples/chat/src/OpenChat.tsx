@@ -1,17 +1,23 @@
 // The open chat: its header, its messages and the field for writing.
 
 import { useEffect, useRef, useState } from "react";
-import { type OpenThread, useThread } from "wiber/react";
+import { otherOf } from "wiber/browser";
+import { type OpenThread, useConnection, useThread } from "wiber/react";
 import { Composer } from "./Composer";
 import { chat } from "./chat";
 import { Details } from "./Details";
 import { Messages } from "./Messages";
-import { titleOf } from "./names";
+import { ASSISTANT, titleOf } from "./names";
 import { Badge, Unseen } from "./parts";
 import { Scroller } from "./Scroller";
+import { WAITING } from "./sentences";
+import { me } from "./session";
+import { Refusals } from "./Undelivered";
 
 export function OpenChat({ channel, unread }: { channel: string; unread: number }) {
-  const thread = useThread(chat, channel, { quiet: true });
+  const thread = useThread(chat, channel, { around: "unread", quiet: otherOf(channel, me) === ASSISTANT });
+  const { state } = useConnection(chat);
+  const scroller = useRef<Scroller>(null);
   const [showsDetails, setShowsDetails] = useState(false);
   const heading = useRef<HTMLHeadingElement>(null);
   useEffect(() => heading.current?.focus(), []);
@@ -37,18 +43,16 @@ export function OpenChat({ channel, unread }: { channel: string; unread: number 
           </button>
         )}
       </header>
-      <Scroller thread={thread}>
+      <Scroller ref={scroller} thread={thread} loadingText={state === "connected" ? "Loading…" : WAITING}>
         <Messages thread={thread} />
       </Scroller>
-      {thread.error && !showsDetails && (
-        <p id="problem" role="alert">
-          That did not work: {thread.error.message}
-        </p>
-      )}
+      <Refusals thread={thread} />
       <p id="closed" className="hint" role="status">
         {obstacleOf(thread)}
       </p>
-      {!obstacleOf(thread) && <Composer channel={channel} thread={thread} />}
+      {!obstacleOf(thread) && (
+        <Composer channel={channel} thread={thread} onSend={() => scroller.current?.showNewest()} />
+      )}
       {showsDetails && <Details channel={channel} thread={thread} onClose={() => setShowsDetails(false)} />}
     </section>
   );

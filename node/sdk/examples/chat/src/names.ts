@@ -1,7 +1,7 @@
 // The titles of chats, and their addresses.
 
 import { otherOf, type Row } from "wiber/browser";
-import { me } from "./chat";
+import { me } from "./session";
 
 /** The user who answers by itself. */
 export const ASSISTANT = "assistant";

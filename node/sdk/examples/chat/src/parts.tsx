@@ -1,6 +1,6 @@
 // Small parts that several views share.
 
-import { type ComponentProps, type ReactNode, useEffect, useRef, useState } from "react";
+import type { KeyboardEvent, ReactNode } from "react";
 
 /** Text for screen readers only. */
 export const Unseen = ({ children }: { children: ReactNode }) => <span className="unseen">{children}</span>;
@@ -15,81 +15,33 @@ export function Badge({ unread }: { unread: number }) {
   );
 }
 
-/** The time of day, with the date unless it is today. */
+const CLOCK = { hour: "numeric", minute: "2-digit" } as const;
+const TODAY = new Intl.DateTimeFormat([], CLOCK);
+const THIS_YEAR = new Intl.DateTimeFormat([], { ...CLOCK, day: "numeric", month: "short" });
+const EARLIER = new Intl.DateTimeFormat([], { ...CLOCK, day: "numeric", month: "short", year: "numeric" });
+
+/** The time of day, with as much of the date as differs from today's. */
 export function Time({ ms }: { ms: number }) {
   const date = new Date(ms);
-  const day = date.toDateString() === new Date().toDateString() ? {} : ({ day: "numeric", month: "short" } as const);
-  return <time>{date.toLocaleString([], { ...day, hour: "numeric", minute: "2-digit" })}</time>;
+  const now = new Date();
+  const withDate = date.getFullYear() === now.getFullYear() ? THIS_YEAR : EARLIER;
+  const format = date.toDateString() === now.toDateString() ? TODAY : withDate;
+  return <time dateTime={date.toISOString()}>{format.format(date)}</time>;
 }
 
-/** Returns the error of the last action, and the function that runs an action. */
-export function useAction(): [string, (work: () => unknown) => Promise<void>] {
-  const [error, setError] = useState("");
-  async function run(work: () => unknown) {
-    setError("");
-    try {
-      await work();
-    } catch (cause) {
-      setError((cause as Error).message);
-    }
-  }
-  return [error, run];
+/** Lets the arrow keys move the focus among the elements that match `selector`. */
+export function moveFocus(event: KeyboardEvent<HTMLElement>, selector: string) {
+  const step = { ArrowUp: -1, ArrowDown: 1 }[event.key];
+  const items = [...event.currentTarget.querySelectorAll<HTMLElement>(selector)];
+  const at = items.indexOf(event.target as HTMLElement);
+  if (!step || at < 0) return;
+  event.preventDefault();
+  items[at + step]?.focus();
 }
 
-interface DialogProps {
-  label: string;
-  error?: string;
-  /** Without it, the user cannot close the dialog. */
-  onClose?: () => void;
-  children: ReactNode;
-}
-
-/** A modal dialog, which is open as long as it is rendered. */
-export function Dialog({ label, error, onClose, children }: DialogProps) {
-  const dialog = useRef<HTMLDialogElement>(null);
-  useEffect(() => {
-    const opener = document.activeElement as HTMLElement | null;
-    const element = dialog.current;
-    element?.showModal();
-    return () => {
-      if (!element?.isConnected) opener?.focus();
-    };
-  }, []);
-  return (
-    <dialog ref={dialog} aria-label={label} closedby={onClose ? "closerequest" : "none"} onClose={onClose}>
-      {children}
-      <p role="alert">{error}</p>
-      {onClose && (
-        <form method="dialog">
-          <button type="submit">Close</button>
-        </form>
-      )}
-    </dialog>
-  );
-}
-
-interface FieldProps extends Omit<ComponentProps<"input">, "onSubmit"> {
-  label: string;
-  button: string;
-  onSubmit: (text: string, form: HTMLFormElement) => void;
-}
-
-/** A form with one field. */
-export function Field({ label, button, onSubmit, ...input }: FieldProps) {
-  return (
-    <form
-      onSubmit={(event) => {
-        event.preventDefault();
-        onSubmit(`${new FormData(event.currentTarget).get("text")}`.trim(), event.currentTarget);
-      }}
-    >
-      <label>
-        {label}
-        <input name="text" dir="auto" autoComplete="off" required {...input} />
-      </label>
-      <button className="primary" type="submit">
-        {button}
-      </button>
-    </form>
-  );
+/** Enter submits the form of a text area, and Shift+Enter begins a new line. */
+export function submitOnEnter(event: KeyboardEvent<HTMLTextAreaElement>) {
+  if (event.key !== "Enter" || event.shiftKey || event.nativeEvent.isComposing) return;
+  event.preventDefault();
+  event.currentTarget.form?.requestSubmit();
 }
