@@ -58,6 +58,7 @@ test('on phones, people talk in a group, react, delete and block, and a device t
   await fresh.page.close();
   await bob.press('Details');
   await bob.press('Leave the group');
+  await bob.press('Yes, leave');
   await expect(bob.page.locator('#no-chats')).toBeVisible();
 
   await bob.startConversation('ada');

@@ -21,12 +21,14 @@ test('signing out leaves nothing of a user, in any tab and behind Back', { tag: 
 
   await ada.press('Sign out');
   await expectAccessible(ada, 'question');
+  await ada.page.context().setOffline(true);
   await ada.press('Sign out anyway');
-  network.isUp = true;
   for (const { page } of [ada, other]) {
     await expect(page.getByLabel('Your name')).toBeVisible();
     expect(await storedIn(page)).toBe('[{},{}]');
   }
+  await ada.page.context().setOffline(false);
+  network.isUp = true;
   await ada.page.goBack();
   await expect(ada.page.getByLabel('Your name')).toBeVisible();
   await expect(ada.page).toHaveURL(`${example.url}/`);
@@ -49,6 +51,7 @@ test('a refused text can be mended, blanks are not sent, drafts stay, and old me
   await expect(ada.page.locator('#messages time')).toContainText('15 Jun 2021');
 
   await ada.write('   ');
+  await ada.write('\u200b');
   await ada.write('Bring a turnip');
   await expect(ada.unsent).toHaveText([/Bring a turnipNot sent. No turnips, please./]);
   await ada.press('Edit');
@@ -110,7 +113,8 @@ test('on a phone, scrolling goes through 3,000 messages and back without a jump,
 test('a chat opens at its first unread message, and the keyboard reaches the field, the chats and the messages', { tag: '@more' }, async ({ example, device }) => {
   await example.importRoom('Other', ['ada'], []);
   await example.importRoom('Busy', ['ada'], lines(140, (number) => `line ${number}`), 100);
-  const ada = await device('ada', { viewport: { width: 900, height: 600 } });
+  const network = new Network();
+  const ada = await device('ada', { viewport: { width: 900, height: 600 }, prepare: network.prepare });
   const { page } = ada;
   await expect(page).toHaveTitle('(40) Chat');
   await page.getByRole('link', { name: /Busy/ }).press('Enter');
@@ -133,6 +137,18 @@ test('a chat opens at its first unread message, and the keyboard reaches the fie
 
   await ada.showNewest();
   await expect(page).toHaveTitle('Chat');
+
+  for (const count of [40, 400]) {
+    await network.cut();
+    const messages = Array.from({ length: count }, (_, at) => ({ topic: 'Busy', text: `${at + 1} of ${count}` }));
+    await example.post('/api/batch', JSON.stringify({ messages }));
+    network.isUp = true;
+    await expect(page).toHaveTitle(count === 40 ? /^\([23]\d\)/ : /^\((39\d|400)\)/);
+    await expect(page.locator('#unread + li p')).toHaveText(`1 of ${count}`);
+    await expect(page.getByText('New messages')).toBeInViewport();
+    await ada.showNewest();
+    await expect(page).toHaveTitle('Chat');
+  }
 });
 
 test('a double click does one thing, a kick asks first, and an owner deletes a group', { tag: '@more' }, async ({ example, device }) => {
@@ -180,13 +196,14 @@ test('offline, the page says that it waits, and does all of it later', { tag: '@
   await bob.press('Close');
   await bob.press('Details');
   await bob.press('Leave the group');
+  await bob.press('Yes, leave');
   await expect(bob.page.locator('#connection')).toHaveText('Connecting… 2 changes are waiting.');
   await bob.open('ada');
   await expect(waiting).toBeVisible();
   await bob.press('New chat');
   await bob.enter('Or name a new group', 'Given up');
-  await expect(bob.page.getByRole('dialog')).toContainText('Waiting for the connection…');
-  await bob.press('Close');
+  await expect(bob.page.getByRole('dialog')).toContainText('Waiting for the connection… Keep this open.');
+  await bob.press('Cancel');
 
   network.isUp = true;
   await expect(bob.messages).toHaveText(['Hello']);
@@ -197,7 +214,7 @@ test('offline, the page says that it waits, and does all of it later', { tag: '@
 
   await network.cut();
   await bob.press('New chat');
-  await bob.enter('Or name a new group', 'Awaited');
+  for (const title of ['Awiated', 'Awaited']) await bob.enter('Or name a new group', title);
   await expect(waiting).toBeVisible();
   network.isUp = true;
   await expect(bob.chats).toHaveText(['Awaited', 'ada']);

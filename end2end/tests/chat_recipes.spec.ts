@@ -142,9 +142,9 @@ test('the recipes work together, behind nginx and with two copies of the backend
       await bob.open('Hiking');
       const channel = new URLSearchParams(new URL(bob.page.url()).hash.slice(1)).get('chat')!;
       const upload = (bytes: number) =>
-        ada.page.evaluate<{ file: string }>(`(async (channel, file, fetch, thread) => { ${codeOf('upload')}; return thread.sent; })(
+        ada.page.evaluate<{ file: string }>(`(async (channel, file, user, thread) => { ${codeOf('upload')}; return thread.sent; })(
           "${channel}", new File([new Uint8Array(${bytes}).fill(7)], "photo.jpg"),
-          (url, options) => fetch(url + "&user=ada", options), { send(data) { this.sent = data; } })`);
+          "ada", { send(data) { this.sent = data; } })`);
       await expect(upload(26 << 20)).rejects.toThrow();
       const data = await upload(3_000_000);
       const send = async (user: string, to: string): Promise<number> =>
@@ -159,6 +159,8 @@ test('the recipes work together, behind nginx and with two copies of the backend
       const statusFor = async (user: string, where = { channel, offset }) => (await get('/files', { ...where, user })).status();
       expect(await Promise.all(['cy', 'bob', 'late', 'eve', ''].map((user) => statusFor(user)))).toEqual([200, 404, 404, 404, 401]);
       expect(await statusFor('bob', { channel: 'dm:bob:eve', offset: await send('bob', 'dm:bob:eve') })).toBe(404);
+      for (const where of [{ channel }, { offset }, { channel: 'a b', offset }, { channel, offset: -1 }] as Record<string, string | number>[])
+        expect((await get('/files', { ...where, user: 'ada' })).status()).toBe(404);
       await example.run('wiber', 'rooms', 'delete-message', channel, `${offset}`);
       expect(await statusFor('ada')).toBe(404);
     });

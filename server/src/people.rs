@@ -27,7 +27,7 @@ use wiber_protocol::{
         calls::{Call, Reply},
         people::Removal,
         requests::UnreadQuery,
-        rooms::{ParticipantPage, RoomChange},
+        rooms::{ParticipantPage, RoomChange, RoomEvent},
     },
     denial,
     gateway::UserOutage,
@@ -57,36 +57,40 @@ pub(crate) enum Event<'a> {
     Removal,
     /// News and removals are overdue, so all users must look for another gateway.
     Stale,
-    Join {
+    /// A socket has joined or left. A block makes it do so `only_for` the blocked person.
+    Moved {
         channel: &'a str,
         who: &'a SocketIdentity,
-    },
-    Leave {
-        channel: &'a str,
-        who: &'a SocketIdentity,
+        direction: Move,
+        only_for: Option<&'a str>,
     },
     Typing {
         channel: &'a str,
         who: &'a SocketIdentity,
         data: &'a str,
     },
-    /// A block hides a present socket from the user `viewer`, or its end shows that socket again.
-    Visibility {
-        channel: &'a str,
-        who: &'a SocketIdentity,
-        viewer: &'a str,
-        is_visible: bool,
-    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Move {
+    Join,
+    Leave,
 }
 
 impl<'a> From<&'a (Seat, NoticeKind)> for Event<'a> {
     fn from((seat, kind): &'a (Seat, NoticeKind)) -> Self {
         let channel = &*seat.channel;
         let who = &*seat.who;
-        match kind {
-            NoticeKind::Join => Event::Join { channel, who },
-            NoticeKind::Leave => Event::Leave { channel, who },
-            NoticeKind::Typing(data) => Event::Typing { channel, who, data },
+        let direction = match kind {
+            NoticeKind::Join => Move::Join,
+            NoticeKind::Leave => Move::Leave,
+            NoticeKind::Typing(data) => return Event::Typing { channel, who, data },
+        };
+        Event::Moved {
+            channel,
+            who,
+            direction,
+            only_for: None,
         }
     }
 }
@@ -143,7 +147,7 @@ struct Shared {
     failure: Mutex<Option<CallError>>,
     presence: Mutex<Presence>,
     /// The notices that were taken from `presence`, and that the sink has yet to get. Lock this before `presence`.
-    untold: Mutex<VecDeque<(Seat, NoticeKind)>>,
+    pending_notices: Mutex<VecDeque<(Seat, NoticeKind)>>,
     presence_changed: Notify,
     presence_caught_up: Notify,
 }
@@ -196,7 +200,7 @@ impl People {
             follows_news: watch::Sender::new(false),
             news_index: watch::Sender::new(0),
             presence: Mutex::new(Presence::new(rand::random())),
-            untold: Mutex::default(),
+            pending_notices: Mutex::default(),
             presence_changed: Notify::new(),
             presence_caught_up: Notify::new(),
         });
@@ -389,46 +393,52 @@ impl Shared {
     /// A blocked person hears nothing of the blocker. So the blocker's sockets leave just before a block takes effect, and
     /// join just after its end.
     fn dispatch_with_blocks(&self, page: &NewsPage, sink: &Sink) {
-        let mut untold = self.untold.lock();
+        let mut pending_notices = self.pending_notices.lock();
         let mut presence = self.presence.lock();
-        untold.extend(presence.take_notices());
-        let mut changes = Vec::new();
-        for event in &page.events {
-            if let RoomChange::Block {
-                blocker,
-                blocked,
-                holds,
-            } = &event.change
-            {
-                let present = presence.present_in(&event.topic).into_iter();
-                let sockets = present.filter(|who| who.user == **blocker);
-                changes.extend(sockets.map(|who| (&event.topic, who, blocked, !holds)));
-            }
-        }
+        pending_notices.extend(presence.take_notices());
+        let present = |event: &RoomEvent| match event.change {
+            RoomChange::Block { .. } => presence.present_in(&event.topic),
+            _ => Vec::new(),
+        };
+        let sockets: Vec<_> = page.events.iter().map(present).collect();
         drop(presence);
-        let tell = |wanted: bool| {
-            for (channel, who, viewer, is_visible) in changes.iter().filter(|change| change.3 == wanted) {
-                sink(Event::Visibility {
-                    channel,
-                    who,
-                    viewer,
-                    is_visible: *is_visible,
-                });
+        let dispatch = |wanted: Move| {
+            for (event, sockets) in page.events.iter().zip(&sockets) {
+                if let RoomChange::Block {
+                    blocker,
+                    blocked,
+                    holds,
+                } = &event.change
+                    && *holds == (wanted == Move::Leave)
+                {
+                    for who in sockets.iter().filter(|who| who.user == **blocker) {
+                        sink(Event::Moved {
+                            channel: &event.topic,
+                            who,
+                            direction: wanted,
+                            only_for: Some(blocked),
+                        });
+                    }
+                }
             }
         };
         // The block would swallow an earlier leave that still waits.
-        for notice in untold.drain(..) {
+        for notice in pending_notices.drain(..) {
             sink((&notice).into());
         }
-        tell(false);
+        dispatch(Move::Leave);
         sink(Event::News(page));
-        tell(true);
+        dispatch(Move::Join);
     }
 
     /// Passes the oldest notice to `sink`. Returns whether there was one.
     fn dispatch_notice(&self, sink: &Sink) -> bool {
-        let mut untold = self.untold.lock();
-        untold.pop_front().map(|notice| sink((&notice).into())).is_some()
+        let mut pending_notices = self.pending_notices.lock();
+        let Some(notice) = pending_notices.pop_front() else {
+            return false;
+        };
+        sink((&notice).into());
+        true
     }
 
     async fn exchange_presence(self: Arc<Self>, sink: Sink) {
@@ -439,7 +449,9 @@ impl Shared {
             if now >= next_round && self.send_presence(&mut relay, now) {
                 next_round = now + BATCH_INTERVAL;
             }
-            self.untold.lock().extend(self.presence.lock().take_notices());
+            self.pending_notices
+                .lock()
+                .extend(self.presence.lock().take_notices());
             while self.dispatch_notice(&sink) {
                 tokio::task::consume_budget().await;
             }

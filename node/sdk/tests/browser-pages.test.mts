@@ -48,6 +48,8 @@ describe("the library for pages", { skip: isOlder }, () => {
     const third = site.device(ada, { storage });
     const thread = await third.open(channel);
     assert.deepEqual([texts(thread), pending(third)], [[1, "edited"], [[refused, "denied"]]]);
+    await assert.rejects(thread.edit(1, "another try"));
+    assert.deepEqual(pending(third), [[{ ...refused, data: "another try" }, "denied"]]);
     thread.discard(thread.getSnapshot().pending[0]?.id ?? "");
     assert.equal(storage.length, 0);
   });
@@ -109,6 +111,8 @@ describe("the library for pages", { skip: isOlder }, () => {
     }
     assert.equal(stateOf(phone), "connected");
 
+    const nameless = site.device(ada, { storage, getToken: () => Promise.reject(new Error("offline")) }).chat;
+    const written = nameless.open(channel).send("for no later user");
     storage.setItem(`wiber:unsent:"${ada}":2`, "{");
     const token = Promise.withResolvers<string>();
     const asked = Promise.withResolvers<void>();
@@ -117,6 +121,7 @@ describe("the library for pages", { skip: isOlder }, () => {
     early.chat.signOut();
     token.resolve(site.token(ada));
     await becomes(() => storage.items, ofBob);
+    await assert.rejects(written, { code: "signed_out" });
   });
 
   test("calls of older and newer share one load, which the snapshot shows", async () => {
@@ -172,7 +177,7 @@ describe("the library for pages", { skip: isOlder }, () => {
       () => [endsOf(atEnd), endsOf(looking)],
       [
         [5_171, 5_220, false],
-        [101, 520, true],
+        [101, 220, true],
       ],
     );
     const records = device.received.filter((event) => event.includes('"pub":{') && !event.includes('"channel":"#'));

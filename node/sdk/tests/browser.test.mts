@@ -95,11 +95,9 @@ describe("the library for pages", { skip: isOlder }, () => {
     const thread = await device.open(channel);
     await becomes(() => texts(thread), ["small"]);
     await assert.rejects(thread.edit(1, "é".repeat(40_000)), { code: "limit", message: /65536 bytes/ });
+    await assert.rejects(thread.send("é".repeat(40_000)), { code: "limit" });
     const { unsent } = thread.getSnapshot();
-    assert.deepEqual(
-      unsent.map(({ error }) => error?.code),
-      ["limit", "limit"],
-    );
+    assert.deepEqual([unsent.map(({ error }) => error?.code), storage.length], [["limit", "limit", "limit"], 3]);
     assert(device.sent.every((frame) => frame.length < 10_000));
     for (const { id } of unsent) thread.discard(id);
     assert.equal(storage.length, 0);
@@ -227,12 +225,16 @@ describe("the library for pages", { skip: isOlder }, () => {
     const { channel, ada } = await site.newRoom();
     const storage = new FakeStorage();
     storage.setItem(`wiber:unsent:"${ada}":1`, "{");
+    const { setItem } = storage;
     storage.setItem = () => assert.fail("the storage is full");
     const thread = await site.device(ada, { storage }).open(channel);
     const changes = [thread.send("hi"), thread.react(1, "👍")];
     const { unsent, pending } = thread.getSnapshot();
     for (const { unsaved } of [...unsent, ...pending]) assert.match(unsaved?.message ?? "", /the storage is full/);
     assert.equal(unsent.length + pending.length, 2);
+    storage.setItem = setItem;
+    changes.push(thread.react(1, "+"));
+    assert.equal(storage.length, 4);
     await Promise.all(changes);
     await becomes(() => texts(thread), ["hi"]);
     assert(warn.mock.callCount() > 0);

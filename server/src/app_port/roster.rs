@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     app_figures::{AppFigures, Cause},
-    people::{Admission, Event, SocketIdentity},
+    people::{Admission, Event, Move, SocketIdentity},
 };
 
 /// Which events a subscription gets. Each variant includes the earlier ones.
@@ -209,14 +209,20 @@ impl Roster {
     /// Forwards an event from any gateway to the affected sockets of this gateway.
     pub(super) fn dispatch_event(&self, store: &Store, event: &Event<'_>) {
         match *event {
-            Event::Join { channel, who } => self.push_move(channel, who, None, true),
-            Event::Leave { channel, who } => self.push_move(channel, who, None, false),
-            Event::Visibility {
+            Event::Moved {
                 channel,
                 who,
-                viewer,
-                is_visible,
-            } => self.push_move(channel, who, Some(viewer), is_visible),
+                direction,
+                only_for,
+            } => {
+                self.push(channel, WantedEvents::Joins, who, only_for, || {
+                    let info = Some(client_info(who));
+                    match direction {
+                        Move::Join => PushEvent::Join(JoinOrLeave { info }),
+                        Move::Leave => PushEvent::Leave(JoinOrLeave { info }),
+                    }
+                });
+            }
             Event::Typing { channel, who, data } => {
                 self.push(channel, WantedEvents::Typing, who, None, || {
                     PushEvent::Pub(Publication {
@@ -309,26 +315,14 @@ impl Roster {
         }
     }
 
-    /// Posts that `who` has joined or left.
-    fn push_move(&self, channel: &str, who: &SocketIdentity, viewer: Option<&str>, has_joined: bool) {
-        self.push(channel, WantedEvents::Joins, who, viewer, || {
-            let info = Some(client_info(who));
-            if has_joined {
-                PushEvent::Join(JoinOrLeave { info })
-            } else {
-                PushEvent::Leave(JoinOrLeave { info })
-            }
-        });
-    }
-
     /// Posts an event that `cause` has caused, and encodes it at most once for each codec. A socket does not get its own
-    /// typing. With `viewer`, only that user gets the event.
+    /// typing. With `only_for`, only that user gets the event.
     fn push(
         &self,
         channel: &str,
         hears: WantedEvents,
         cause: &SocketIdentity,
-        viewer: Option<&str>,
+        only_for: Option<&str>,
         event: impl Fn() -> PushEvent,
     ) {
         let (channels, mut frames) = (self.channels.lock(), [None, None]);
@@ -337,7 +331,7 @@ impl Roster {
         };
         for (_, each) in listeners.range((hears, 0, 0)..) {
             if (hears != WantedEvents::Typing || cause.client != each.who.client)
-                && viewer.is_none_or(|viewer| each.who.user == viewer)
+                && only_for.is_none_or(|user| each.who.user == user)
                 && each.hears_of(&cause.user)
             {
                 let (mailbox, codec) = (&each.mailbox, each.mailbox.codec);

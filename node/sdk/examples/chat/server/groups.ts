@@ -50,10 +50,11 @@ async function create(owner: string, { id, title }: Record<string, unknown>) {
 
 async function change(me: string, { action, channel, user, title }: Record<string, unknown>) {
   if (typeof channel !== "string" || !GROUP.test(channel)) throw new Refusal(400, "There is no such group.");
-  const row = await chat.conversation(channel, me);
-  if (!row && action === "delete") return channel; // it has left the owner's list already
-  const group = Object(row?.data);
-  if (group.owner !== me) throw new Refusal(403, "Only the group's owner may do that.");
+  const group = await chat.roomData<{ owner: string }>(channel).catch((error) => {
+    if (error.code !== "not_a_room") throw error;
+  });
+  if (group === null && action === "delete") return channel; // it is deleted already
+  if (group?.owner !== me) throw new Refusal(403, "Only the group's owner may do that.");
   if (action === "rename") {
     await chat.setRoomData(channel, { ...group, title: checkedTitle(title) });
   } else if (action === "delete") {
@@ -64,7 +65,7 @@ async function change(me: string, { action, channel, user, title }: Record<strin
   } else if (action === "kick" && isUser(user) && user !== me) {
     await chat.removeParticipant(channel, user);
   } else {
-    throw new Refusal(400, "There is no such action or person.");
+    throw new Refusal(400, action === "add" ? "There is no person with this name." : "That is not possible.");
   }
   return channel;
 }

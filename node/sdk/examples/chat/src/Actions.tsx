@@ -26,7 +26,7 @@ export function Actions({ message, thread, onClose }: { message: Message; thread
     });
 
   return (
-    <Dialog label="Actions" progress={progress} onClose={onClose}>
+    <Dialog label="Actions" progress={progress} isSaved onClose={onClose}>
       <blockquote id="quote" dir="auto">
         {textOf(data)}
       </blockquote>

@@ -4,6 +4,7 @@ import { useEffect, useSyncExternalStore } from "react";
 import { useConnection, useList } from "wiber/react";
 import { ChatList } from "./ChatList";
 import { chat } from "./chat";
+import { Login } from "./Login";
 import { OpenChat } from "./OpenChat";
 
 function onHashChange(listener: () => void) {
@@ -18,7 +19,7 @@ export function App() {
   useEffect(() => {
     document.title = unread ? `(${unread}) Chat` : "Chat";
   }, [unread]);
-  if (!user) return null;
+  if (!user) return <Login />;
   return (
     <>
       <p id="connection" role="status">
@@ -49,7 +50,7 @@ function Connection() {
     <>
       {state === "connecting" ? "Connecting…" : "The server is busy."}
       {open.length > 0 && ` ${open.length === 1 ? "1 change is" : `${open.length} changes are`} waiting.`}
-      {open.some(({ unsaved }) => unsaved) && " Keep this tab open, because the browser cannot save them."}
+      {open.some(({ unsaved }) => unsaved) && " Keep this tab open, because the browser cannot save everything."}
     </>
   );
 }

@@ -132,11 +132,17 @@ function Preview({ row }: { row: Row | undefined }) {
 function NewChat({ onClose }: { onClose: () => void }) {
   const [progress, run] = useAction();
   const [id] = useState(() => `${Math.random()}`);
-  const open = (find: (signal: AbortSignal) => string | Promise<string>) =>
+  const submitted = useRef(0);
+  function open(find: (signal: AbortSignal) => string | Promise<string>) {
+    const turn = ++submitted.current;
     run(async (signal) => {
-      location.hash = hashOf(await find(signal));
+      const channel = await find(signal);
+      // The user has corrected the name while the request was waiting.
+      if (turn !== submitted.current) return;
+      location.hash = hashOf(channel);
       onClose();
     });
+  }
   return (
     <Dialog label="New chat" progress={progress} onClose={onClose}>
       <h2>New chat</h2>

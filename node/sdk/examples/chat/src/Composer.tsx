@@ -1,15 +1,17 @@
 // The field for writing. Each chat keeps its draft.
 
-import { type SyntheticEvent, useState } from "react";
+import { type SyntheticEvent, useEffect, useState } from "react";
 import type { OpenThread } from "wiber/react";
 import { chat } from "./chat";
 import { submitOnEnter } from "./parts";
-import { draftOf, keepDraft } from "./session";
+import { isBlank } from "./sentences";
+import { draftOf, keepDraft, onDraft } from "./session";
 
-const unsentCount = () => chat.list.getSnapshot().unsent.length;
+const newestUnsent = () => chat.list.getSnapshot().unsent.at(-1)?.id;
 
 export function Composer({ channel, thread, onSend }: { channel: string; thread: OpenThread; onSend: () => void }) {
   const [text, setText] = useState(() => draftOf(channel));
+  useEffect(() => onDraft(channel, setText), [channel]);
 
   function keep(draft: string) {
     keepDraft(channel, draft);
@@ -18,11 +20,11 @@ export function Composer({ channel, thread, onSend }: { channel: string; thread:
 
   function send(event: SyntheticEvent) {
     event.preventDefault();
-    if (!text.trim()) return;
-    const earlier = unsentCount();
+    if (isBlank(text)) return;
+    const earlier = newestUnsent();
     thread.send(text.trim());
     // A full outbox takes no message, so the field keeps its text.
-    if (unsentCount() !== earlier) keep("");
+    if (newestUnsent() !== earlier) keep("");
     onSend();
   }
 

@@ -7,6 +7,7 @@ import { changeGroup, chat, type GroupChange } from "./chat";
 import { Confirm, Dialog, Field, type Question, useAction } from "./dialogs";
 import { groupOf, titleOf } from "./names";
 import { Unseen } from "./parts";
+import { WAITING } from "./sentences";
 import { me } from "./session";
 
 export function Details({ channel, thread, onClose }: { channel: string; thread: OpenThread; onClose: () => void }) {
@@ -39,10 +40,15 @@ export function Details({ channel, thread, onClose }: { channel: string; thread:
       onYes: () => change({ action: "delete", channel }, showList),
     });
 
-  function leave() {
-    chat.leave(channel);
-    showList();
-  }
+  const leave = () =>
+    ask({
+      question: "Leave this group? Only its owner can add you again.",
+      button: "Yes, leave",
+      onYes() {
+        chat.leave(channel);
+        showList();
+      },
+    });
 
   function toggleBlock(user: string) {
     if (blocked) chat.unblock(user);
@@ -54,6 +60,7 @@ export function Details({ channel, thread, onClose }: { channel: string; thread:
     <>
       <Dialog label="Details" progress={progress} onClose={onClose}>
         <h2 dir="auto">{titleOf(channel, row)}</h2>
+        {row?.room && participants.length === 0 && <p className="hint">{WAITING}</p>}
         <ul id="people">
           {row?.room &&
             participants.map(({ user }) => (

@@ -9,12 +9,14 @@ import { Time } from "./parts";
 import { me } from "./session";
 import { UnsentBubble } from "./Undelivered";
 
-export function Messages({ thread }: { thread: OpenThread }) {
-  const { messages, unsent, quiet, participants, row, firstUnread, hasNewer } = thread;
+export function Messages({ thread, unreadFrom = Infinity }: { thread: OpenThread; unreadFrom?: number }) {
+  const { messages, unsent, quiet, participants, row, hasOlder, hasNewer } = thread;
   const [chosenOffset, choose] = useState<number>();
   const chosen = messages.find((message) => message.offset === chosenOffset);
   const newest = hasNewer ? undefined : messages.at(-1);
   const draft = newest && quiet.findLast(({ user, offset }) => user === ASSISTANT && offset > newest.offset);
+  const lineAt = messages.findIndex(({ offset }) => offset >= unreadFrom);
+  const firstUnread = lineAt > 0 || !hasOlder ? messages[lineAt]?.offset : undefined;
   const others = participants.filter(({ user }) => user !== me);
   const lastRead = messages.findLast(({ user, offset }) => user === me && others.some((each) => hasRead(each, offset)));
 

@@ -6,7 +6,6 @@ import { type OpenThread, useConnection, useThread } from "wiber/react";
 import { Composer } from "./Composer";
 import { chat } from "./chat";
 import { Details } from "./Details";
-import { Messages } from "./Messages";
 import { ASSISTANT, titleOf } from "./names";
 import { Badge, Unseen } from "./parts";
 import { Scroller } from "./Scroller";
@@ -14,9 +13,13 @@ import { WAITING } from "./sentences";
 import { me } from "./session";
 import { Refusals } from "./Undelivered";
 
+const BATCH_MS = 20;
+
 export function OpenChat({ channel, unread }: { channel: string; unread: number }) {
   const thread = useThread(chat, channel, { around: "unread", quiet: otherOf(channel, me) === ASSISTANT });
+  const batched = useBatched(thread);
   const { state } = useConnection(chat);
+  const [stoppedAt, setStoppedAt] = useState<number>();
   const scroller = useRef<Scroller>(null);
   const [showsDetails, setShowsDetails] = useState(false);
   const heading = useRef<HTMLHeadingElement>(null);
@@ -43,9 +46,13 @@ export function OpenChat({ channel, unread }: { channel: string; unread: number 
           </button>
         )}
       </header>
-      <Scroller ref={scroller} thread={thread} loadingText={state === "connected" ? "Loading…" : WAITING}>
-        <Messages thread={thread} />
-      </Scroller>
+      <Scroller
+        ref={scroller}
+        thread={batched}
+        loadingText={state === "connected" ? "Loading…" : WAITING}
+        unreadFrom={stoppedAt ?? batched.firstUnread}
+        onUnread={setStoppedAt}
+      />
       <Refusals thread={thread} />
       <p id="closed" className="hint" role="status">
         {obstacleOf(thread)}
@@ -56,6 +63,22 @@ export function OpenChat({ channel, unread }: { channel: string; unread: number 
       {showsDetails && <Details channel={channel} thread={thread} onClose={() => setShowsDetails(false)} />}
     </section>
   );
+}
+
+/** Follows `value` a moment later. Laying out the messages for each event of a busy chat would take longer than it has. */
+function useBatched<Value>(value: Value) {
+  const [batched, setBatched] = useState(value);
+  const next = useRef<{ value: Value }>(undefined);
+  useEffect(() => {
+    if (!next.current) {
+      setTimeout(() => {
+        setBatched(next.current?.value as Value);
+        next.current = undefined;
+      }, BATCH_MS);
+    }
+    next.current = { value };
+  }, [value]);
+  return batched;
 }
 
 function obstacleOf({ denied, blocked, canSend }: OpenThread) {

@@ -57,6 +57,7 @@ function Refusal({ change, thread }: { change: Pending; thread: OpenThread }) {
       <p role="alert">
         {FAILURES[type]} {error && reasonOf(error, type === "edit" && change.data)}
       </p>
+      {type === "edit" && <q dir="auto">{textOf(change.data)}</q>}
       <div className="choices">
         {type === "edit" && (
           <Mend change={change} button="Save" onMended={(text) => thread.edit(change.offset, text)} />
@@ -75,6 +76,8 @@ function Mend({ change, button, onMended }: { change: Unsent; button: string; on
   function replace(text: string) {
     chat.discard(change.id);
     onMended(text);
+    // The button that had the focus is about to go.
+    setTimeout(() => document.getElementById("scroller")?.focus({ preventScroll: true }));
   }
   return (
     <>

@@ -6,6 +6,8 @@ import { endSession, me } from "./session";
 declare const APP_PORT: string;
 
 const RETRY_MS = 1000;
+/** What a proxy answers while it cannot reach the backend. */
+const UNREACHABLE = [429, 502, 503, 504];
 
 function post(route: string, body: object, signal?: AbortSignal) {
   // `?user=` stands in for a session cookie.
@@ -48,6 +50,7 @@ export async function changeGroup(change: GroupChange, signal: AbortSignal): Pro
     signal.throwIfAborted();
     if (response?.ok) return (await response.json()).channel;
     if (response?.headers.get("content-type")?.includes("json")) throw new Error((await response.json()).error);
+    if (response && !UNREACHABLE.includes(response.status)) throw new Error("The server has failed. Please try again.");
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   }
 }

@@ -3,7 +3,7 @@
 import { type ComponentProps, type ReactNode, useEffect, useRef, useState } from "react";
 import { ChatError } from "wiber/browser";
 import { submitOnEnter } from "./parts";
-import { reasonOf, WAITING } from "./sentences";
+import { isBlank, reasonOf, WAITING } from "./sentences";
 
 /** After this long, a dialog says that its action waits. */
 const PATIENCE_MS = 500;
@@ -13,9 +13,13 @@ interface Progress {
   error?: string;
 }
 
-/** Returns how the last action fares, and the function that runs an action. Its signal aborts when the dialog closes. */
+/**
+ * Returns the last action's progress, and the function that runs an action after the earlier ones. The action's signal
+ * aborts when the dialog closes.
+ */
 export function useAction(): [Progress, (work: (signal: AbortSignal) => unknown) => Promise<void>] {
   const [progress, setProgress] = useState<Progress>({});
+  const earlier = useRef<Promise<unknown>>(Promise.resolve());
   const lifetime = useRef(new AbortController());
   useEffect(() => {
     lifetime.current = new AbortController();
@@ -25,7 +29,10 @@ export function useAction(): [Progress, (work: (signal: AbortSignal) => unknown)
     setProgress({});
     const timer = setTimeout(() => setProgress({ isWaiting: true }), PATIENCE_MS);
     try {
-      await work(lifetime.current.signal);
+      const { signal } = lifetime.current;
+      const running = earlier.current.then(() => work(signal));
+      earlier.current = Promise.allSettled([running]);
+      await running;
       setProgress({});
     } catch (cause) {
       setProgress({ error: cause instanceof ChatError ? reasonOf(cause) : (cause as Error).message });
@@ -38,6 +45,8 @@ export function useAction(): [Progress, (work: (signal: AbortSignal) => unknown)
 interface DialogProps {
   label: string;
   progress?: Progress;
+  /** Whether a waiting action goes on without the dialog. */
+  isSaved?: boolean;
   /** The name of the button that closes the dialog. */
   exit?: string;
   /** Without it, the user cannot close the dialog. */
@@ -46,7 +55,8 @@ interface DialogProps {
 }
 
 /** A modal dialog, which is open as long as it is rendered. */
-export function Dialog({ label, progress, exit = "Close", onClose, children }: DialogProps) {
+export function Dialog({ label, progress, isSaved, exit = "Close", onClose, children }: DialogProps) {
+  const wouldCancel = progress?.isWaiting && !isSaved;
   const dialog = useRef<HTMLDialogElement>(null);
   useEffect(() => {
     const opener = document.activeElement as HTMLElement | null;
@@ -59,11 +69,11 @@ export function Dialog({ label, progress, exit = "Close", onClose, children }: D
   return (
     <dialog ref={dialog} aria-label={label} closedby={onClose ? "closerequest" : "none"} onClose={onClose}>
       {children}
-      <p role="status">{progress?.isWaiting && WAITING}</p>
+      <p role="status">{progress?.isWaiting && `${WAITING} ${isSaved ? "You can close this." : "Keep this open."}`}</p>
       {progress?.error && <p role="alert">{progress.error}</p>}
       {onClose && (
         <form method="dialog">
-          <button type="submit">{exit}</button>
+          <button type="submit">{wouldCancel ? "Cancel" : exit}</button>
         </form>
       )}
     </dialog>
@@ -108,7 +118,7 @@ export function Field({ label, button, hasLines, onSubmit, ...given }: FieldProp
       onSubmit={(event) => {
         event.preventDefault();
         const text = `${new FormData(event.currentTarget).get("text")}`.trim();
-        if (text) onSubmit(text, event.currentTarget);
+        if (!isBlank(text)) onSubmit(text, event.currentTarget);
       }}
     >
       {/* biome-ignore lint/a11y/noLabelWithoutControl: either branch is its control */}

@@ -1,8 +1,6 @@
 import { StrictMode } from "react";
 import { createRoot } from "react-dom/client";
 import { App } from "./App";
-import { Login } from "./Login";
-import { me } from "./session";
 import "./styles/base.css";
 import "./styles/list.css";
 import "./styles/thread.css";
@@ -19,4 +17,8 @@ addEventListener(
 );
 
 const root = createRoot(document.getElementById("root") as HTMLElement);
-root.render(<StrictMode>{me ? <App /> : <Login />}</StrictMode>);
+root.render(
+  <StrictMode>
+    <App />
+  </StrictMode>,
+);

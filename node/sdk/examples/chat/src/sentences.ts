@@ -5,6 +5,9 @@ import { chat } from "./chat";
 
 export const WAITING = "Waiting for the connection…";
 
+/** Returns whether a text has nothing to see. */
+export const isBlank = (text: string) => !/[^\s\p{Cf}]/u.test(text);
+
 const REASONS: Partial<Record<ProblemCode, string>> = {
   denied: "You may not do that in this chat.",
   limit: "That is more than this chat can take.",

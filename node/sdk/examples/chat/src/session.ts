@@ -26,7 +26,7 @@ function signIn() {
   return { user, id };
 }
 
-const session = signIn();
+let session = signIn();
 
 export const me = session?.user ?? "";
 
@@ -40,21 +40,31 @@ cleanAddress();
 addEventListener("popstate", cleanAddress);
 addEventListener("pageshow", ({ persisted }) => persisted && location.reload());
 
-/** Forgets the user and their drafts, and shows the login. */
+const drafts = new Map<string, string>();
+
+/** Forgets the user and their drafts. */
 export function endSession() {
   tolerant(() => {
     for (const key of Object.keys(localStorage)) if (key.startsWith(keyOf(me, ""))) localStorage.removeItem(key);
   });
-  location.replace(location.pathname);
+  tolerant(() => sessionStorage.removeItem("user"));
+  drafts.clear();
+  session = undefined;
+  cleanAddress();
 }
 
-const drafts = new Map<string, string>();
-
 export const draftOf = (channel: string) =>
-  drafts.get(channel) ?? tolerant(() => localStorage.getItem(keyOf(me, `draft:${channel}`))) ?? "";
+  tolerant(() => localStorage.getItem(keyOf(me, `draft:${channel}`)) ?? "") ?? drafts.get(channel) ?? "";
 
 export function keepDraft(channel: string, text: string) {
   const key = keyOf(me, `draft:${channel}`);
   drafts.set(channel, text);
   tolerant(() => (text ? localStorage.setItem(key, text) : localStorage.removeItem(key)));
+}
+
+/** Calls `listener` when another tab changes the draft. Returns the function that stops that. */
+export function onDraft(channel: string, listener: (text: string) => void) {
+  const hear = ({ key, newValue }: StorageEvent) => key === keyOf(me, `draft:${channel}`) && listener(newValue ?? "");
+  addEventListener("storage", hear);
+  return () => removeEventListener("storage", hear);
 }

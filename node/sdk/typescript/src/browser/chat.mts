@@ -70,12 +70,17 @@ export function connect({ storage, user, ...options }: ConnectOptions): Chat {
     hasStarted = true;
     socket.client.connect();
     page.addEventListener?.("storage", onStorage);
+    tabs = channelOf(chosenStorage, options.url);
+    // A tab without a user must not give what was written in it to the next one.
+    if (tabs) tabs.onmessage = ({ data }) => (owner === undefined || owner === data) && signOutThisTab();
     if (user !== undefined) socket.setUser(user);
   };
   const parts: Parts = { hub, socket, outbox, rows, feeds, use };
   const chosenStorage = storage === undefined ? defaultStorage() : storage;
   const savedOf = (name: string) => chosenStorage && new Saved(chosenStorage, options.url, name);
   let owner = user;
+  /** Whether `signOut` has come before the user's name. */
+  let owesSignOut = false;
   let tabs: ReturnType<typeof channelOf>;
 
   const close = () => {
@@ -92,20 +97,18 @@ export function connect({ storage, user, ...options }: ConnectOptions): Chat {
     close();
     hub.changed();
   };
-  const signOutDevice = (name: string) => {
-    const others = channelOf(chosenStorage, options.url, name);
-    others?.postMessage("signed out");
+  const signOutDevice = () => {
+    const others = channelOf(chosenStorage, options.url);
+    others?.postMessage(owner);
     others?.close();
-    savedOf(name)?.clear();
+    if (owner !== undefined) savedOf(owner)?.clear();
   };
 
   socket.onUser = (name) => {
-    // A sign-out has come before the first token.
-    if (hub.isSignedOut && owner === undefined) signOutDevice(name);
     owner ??= name;
+    if (owesSignOut) signOutDevice();
+    owesSignOut = false;
     if (hub.isClosed) return;
-    tabs = channelOf(chosenStorage, options.url, name);
-    if (tabs) tabs.onmessage = signOutThisTab;
     const saved = savedOf(name);
     if (saved) outbox.attach(saved);
     followNews(parts, name);
@@ -151,7 +154,8 @@ export function connect({ storage, user, ...options }: ConnectOptions): Chat {
     close,
     signOut() {
       signOutThisTab();
-      if (owner !== undefined) signOutDevice(owner);
+      owesSignOut = owner === undefined;
+      signOutDevice();
     },
   };
 }

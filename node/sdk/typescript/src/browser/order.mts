@@ -2,10 +2,10 @@
  * The order of the list's rows. No I/O.
  *
  * The cluster sorts them by positions in its log, which rows do not tell. So a loaded list gives the order, and news raise
- * a row to the top. Only news that a gateway has got together can come in another order than the log has.
+ * a row to the top. Only the news of one batch can come in another order than the log has.
  */
 
-/** News that a gateway has got together arrive within this time. */
+/** The news of one batch arrive within this time. */
 const TOGETHER_MS = 200;
 
 export class Order {
@@ -27,7 +27,7 @@ export class Order {
   }
 
   /** Notes that the cluster has moved a row. Returns whether it has just moved another, so that their order is in doubt. */
-  isInDoubtAfter(channel: string): boolean {
+  noteMove(channel: string): boolean {
     const time = Date.now();
     if (channel !== this.#last.channel) this.#otherTime = this.#last.time;
     this.#last = { channel, time };
@@ -36,6 +36,7 @@ export class Order {
 
   /** Takes the first rows of the cluster's list, which were asked for at `askedAt`. Later raises prevail. */
   adopt(channels: Iterable<string>, askedAt: number): void {
+    // The new ranks lie between `askedAt` and the first later raise.
     let place = 1;
     for (const channel of channels) {
       if (this.rankOf(channel) < askedAt + 1) this.#ranks.set(channel, askedAt + 1 / ++place);

@@ -21,7 +21,7 @@ const AWAIT_NEWS_MS = 2_000;
 const AWAIT_RECORD_MS = 30_000;
 /** An idle tab leaves another tab's change alone for this long. */
 const TAKE_OVER_MS = 2_000;
-/** The user's next change drops the refused changes before these newest ones. Refused messages all stay. */
+/** At most this many refused changes stay, besides messages. The user's next change drops older ones. */
 const MAX_REFUSED = 20;
 const NO_STORAGE: Problem = { code: "storage", message: "there is no storage, or the user is not known yet" };
 
@@ -29,7 +29,7 @@ interface Entry {
   change: Change;
   size: number;
   isSaved: boolean;
-  /** Set if the change was made in this tab. */
+  isWrittenHere?: boolean;
   settle?: (error?: ChatError) => void;
 }
 
@@ -79,7 +79,17 @@ export class Outbox {
   }
 
   add(request: Request & Pick<Change, "tries">): Promise<void> {
-    if (!this.#hub.isClosed) this.#makeRoomFor(request);
+    if (this.#hub.isClosed) return optional(Promise.reject(new ChatError("closed", "the chat is closed")));
+    if (request.method === "read") {
+      this.#dropPassedMarkers(request);
+    } else {
+      this.#readStorage();
+      this.refusal = undefined;
+      this.#dropRefusals(request);
+      // The storage may have room again.
+      for (const entry of this.#entries.values())
+        if (!entry.isSaved && !entry.change.error && !this.#save(entry)) break;
+    }
     this.#lastTime = Math.max(Date.now(), this.#lastTime + 1);
     const change: Change = { ...request, id: "id" in request.args ? request.args.id : newId(), time: this.#lastTime };
     const entry: Entry = { change, size: JSON.stringify(request).length, isSaved: false };
@@ -91,10 +101,11 @@ export class Outbox {
       this.#takeBack(entry, noRoom);
     } else {
       this.#entries.set(change.id, entry);
-      if (this.#socket.status.state === "connected") this.#claims.claimNew(change);
+      if (this.#socket.status.state === "connected") this.#claims.hold(change);
       const tooLarge = this.#socket.sizeError(change.args);
       if (tooLarge) this.#refuse(entry, tooLarge);
-      else this.#save(entry);
+      if (!tooLarge || change.method === "send") this.#save(entry);
+      else change.unsaved = change.error;
     }
     this.#pump();
     return optional(outcome);
@@ -103,7 +114,7 @@ export class Outbox {
   /** Keeps the id, so that an earlier copy is still recognised. */
   retry(id: string, position: Position): Promise<void> {
     const change = this.#entries.get(id)?.change;
-    if (change?.method !== "send" || !change.error) return Promise.resolve();
+    if (change?.method !== "send" || !change.error || this.#hub.isClosed) return Promise.resolve();
     this.discard(id);
     const { channel, args, tries } = change;
     if (change.isOld) return this.add({ channel, method: "send", args, tries });
@@ -112,9 +123,7 @@ export class Outbox {
 
   discard(id: string): void {
     const entry = this.#entries.get(id);
-    if (!entry) return;
-    if (entry.change.error === this.refusal?.problem) this.refusal = undefined;
-    this.#remove(entry, new ChatError("closed", "the change was discarded"));
+    if (entry) this.#remove(entry, new ChatError("closed", "the change was discarded"));
   }
 
   dropAll(error: ChatError, isMeant: (entry: { isSaved: boolean }) => boolean = () => true): void {
@@ -146,15 +155,15 @@ export class Outbox {
     for (const entry of this.#entries.values()) entry.settle?.(new ChatError("closed", "the chat is closed"));
   }
 
-  /** This tab may have saved a change after another one has cleared the storage. */
+  /** Drops all changes. This tab may have saved one after another tab has cleared the storage. */
   signOut(): void {
-    for (const entry of this.#entries.values()) if (entry.settle) this.#remove(entry, SIGNED_OUT);
+    for (const entry of this.#entries.values())
+      if (entry.isWrittenHere || entry.change.unsaved) this.#remove(entry, SIGNED_OUT);
     this.#entries.clear();
     this.#done.clear();
   }
 
   #roomError(added: Entry): ChatError | undefined {
-    if (this.#hub.isClosed) return new ChatError("closed", "the chat is closed");
     const { state, user } = this.#socket.status;
     if (state === "disconnected" && user === undefined) return SIGNED_OUT;
     let size = added.size;
@@ -164,20 +173,23 @@ export class Outbox {
     return new ChatError("limit", "the outbox is full: wait until it is sent, or discard messages");
   }
 
-  #makeRoomFor(request: Request): void {
+  /** Drops the oldest refused changes, and the refused edits that `request` replaces. */
+  #dropRefusals({ method, channel, args }: Request): void {
+    const target = method === "edit" || method === "delete" ? args.offset : undefined;
+    const refused = this.changes.filter((change) => change.error && change.method !== "send");
+    for (const [at, change] of refused.entries()) {
+      const isReplaced = change.method === "edit" && change.channel === channel && change.args.offset === target;
+      if (isReplaced || at < refused.length - MAX_REFUSED) this.discard(change.id);
+    }
+  }
+
+  /** Only the furthest read marker of a chat must leave. */
+  #dropPassedMarkers(request: Request & { method: "read" }): void {
     const lane = laneOf(request);
-    if (request.method === "read") {
-      // Only the furthest read marker of a chat must leave.
-      for (const entry of this.#entries.values()) {
-        const { change } = entry;
-        const isPassed = change.method === "read" && change.args.offset <= request.args.offset;
-        if (isPassed && laneOf(change) === lane && change !== this.#running.get(lane)) this.#remove(entry);
-      }
-    } else {
-      this.#readStorage();
-      this.refusal = undefined;
-      const refused = this.changes.filter(({ method, error }) => error && method !== "send");
-      for (const { id } of refused.slice(0, -MAX_REFUSED)) this.discard(id);
+    for (const entry of this.#entries.values()) {
+      const { change } = entry;
+      const isPassed = change.method === "read" && change.args.offset <= request.args.offset;
+      if (isPassed && laneOf(change) === lane && change !== this.#running.get(lane)) this.#remove(entry);
     }
   }
 
@@ -185,6 +197,7 @@ export class Outbox {
   #save(entry: Entry): boolean {
     const failure = this.#saved ? this.#saved.put(entry.change) : NO_STORAGE;
     entry.isSaved ||= !failure;
+    entry.isWrittenHere = true;
     entry.change.unsaved = entry.isSaved ? undefined : failure;
     return !failure;
   }
@@ -192,6 +205,7 @@ export class Outbox {
   #remove(entry: Entry, error?: ChatError): void {
     if (this.#isOpen(entry)) {
       this.#entries.delete(entry.change.id);
+      if (entry.change.error === this.refusal?.problem) this.refusal = undefined;
       if (entry.isSaved) this.#saved?.remove(entry.change.id);
     }
     entry.settle?.(error);
@@ -257,7 +271,8 @@ export class Outbox {
     };
     const before = () => {
       if (!isWanted()) throw new ChatError("closed", "the change has ended otherwise");
-      if (entry.isSaved && this.#claims.mustWait(change, () => this.#save(entry))) return "wait";
+      const waitMs = entry.isSaved && this.#claims.take(change, () => this.#save(entry));
+      if (waitMs) return waitMs;
       change.tries = (change.tries ?? 0) + 1;
       this.#save(entry);
     };

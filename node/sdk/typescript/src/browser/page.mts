@@ -5,8 +5,9 @@ import type { MessageStorage } from "./types.mjs";
 type Events = Pick<EventTarget, "addEventListener" | "removeEventListener">;
 
 export interface TabChannel {
-  onmessage: (() => void) | null;
-  postMessage(message: string): void;
+  /** A message is the name of a user who has signed out, if their tab knows it. */
+  onmessage: ((event: { data: string | undefined }) => void) | null;
+  postMessage(user: string | undefined): void;
   close(): void;
   /** Only Node has this. */
   unref?(): void;

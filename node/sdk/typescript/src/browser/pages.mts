@@ -32,8 +32,10 @@ export class Pages implements Follower {
   hasHistory = true;
   /** The loads that the page has asked for, and that have not ended. */
   readonly #loads = new Map<Loading, Promise<void>>();
-  /** Whether the subscription has missed more than a page. */
-  #isFarBehind = false;
+  /** Whether the page has shown that it loads newer messages itself. Any other page must always get the newest ones. */
+  #pagesForward: boolean;
+  /** Whether the next reload gives up the reader's place, because too much was missed. */
+  #skipsToEnd = false;
   /** Takes the place of `timeline` once it is loaded. */
   #next: Timeline | undefined;
   /** The records that have arrived since a page was asked for. The timeout of a call bounds them. */
@@ -65,6 +67,7 @@ export class Pages implements Follower {
     this.#feed = parts.feed;
     this.#channel = channel;
     this.#around = options.around === "unread" ? "unread" : offsetOf(options.around);
+    this.#pagesForward = this.#around !== undefined;
     this.#wantsQuiet = options.quiet === true;
     this.#reloadSoon = parts.hub.throttled(RELOAD_PAUSE_MS, () => this.#queueReload());
   }
@@ -85,7 +88,11 @@ export class Pages implements Follower {
   refresh(cause?: "gap"): void {
     if (cause && !this.hasHistory) this.timeline = new Timeline();
     this.timeline.dropBelow(this.#feed.start);
-    this.#isFarBehind ||= this.isLoaded && this.#feed.newest - this.timeline.end > MAX_PAGE_MESSAGES;
+    const { timeline } = this;
+    if (this.hasHistory && this.isLoaded && this.#feed.newest - timeline.end > MAX_PAGE_MESSAGES) {
+      if (this.#pagesForward || timeline.isLookingBack || timeline.hasNewer) timeline.stop();
+      else this.#skipsToEnd = true;
+    }
     if (this.#socket.awaitsNews) return;
     if (this.isLoaded) this.#reloadSoon();
     else this.#queueReload();
@@ -108,7 +115,10 @@ export class Pages implements Follower {
   extend(side: Side): Promise<void> {
     const running = this.#loads.get("page") ?? this.#loads.get(side);
     if (running) return running;
-    if (side === "newer") this.lookAhead();
+    if (side === "newer") {
+      this.#pagesForward = true;
+      this.noteReader("at the end");
+    }
     if (!this.timeline.has(side)) return Promise.resolve();
     return this.#load(side, async () => {
       const { timeline } = this;
@@ -119,9 +129,10 @@ export class Pages implements Follower {
     });
   }
 
-  /** The reader is at the end, so a full timeline goes on taking new messages. */
-  lookAhead(): void {
-    if (!this.#loads.has("older") && !this.timeline.hasNewer) this.timeline.isLookingBack = false;
+  /** A full timeline takes new messages only while its reader is at the end. */
+  noteReader(place: "at the end" | "further up"): void {
+    if (place === "further up") this.timeline.isLookingBack ||= this.#pagesForward;
+    else if (!this.#loads.has("older") && !this.timeline.hasNewer) this.timeline.isLookingBack = false;
   }
 
   /** Without an offset, jumps to the newest messages. */
@@ -134,7 +145,7 @@ export class Pages implements Follower {
       return around === undefined ? hasNewer : around < from || around > to;
     };
     const work = async () => {
-      if (needsPage()) await this.#replace({ around });
+      if (needsPage()) await this.#replace(() => this.#loadFirst({ around }));
       this.timeline.isLookingBack = around !== undefined;
     };
     const jump = () => (needsPage() ? this.#load("page", work) : this.#inTurn(work));
@@ -235,64 +246,80 @@ export class Pages implements Follower {
     }
   }
 
-  /** Loads the same part of the chat again, so that the reader keeps their place. */
   async #reload(): Promise<void> {
-    const { messages, hasNewer, isLookingBack } = this.timeline;
-    const staysLive = this.#isFarBehind && !hasNewer && !isLookingBack;
-    this.#isFarBehind = false;
+    const oldest = this.#skipsToEnd ? undefined : this.timeline.messages[0];
+    this.#skipsToEnd = false;
     if (!this.isLoaded) await this.#open();
-    else await this.#replace(messages[0] && !staysLive ? { after: messages[0].offset - 1 } : {});
+    else await this.#replace(() => (oldest ? this.#loadAgain(oldest.offset) : this.#loadFirst({})));
     if (this.#wantsQuiet && this.hasHistory && this.isLoaded) await this.#loadQuiet();
   }
 
   async #open(): Promise<void> {
-    const channel = this.#channel;
     const generation = this.#generation;
-    // The list's row can be from before a time offline.
-    const answer = this.#around === "unread" && (await this.#socket.call("conversation", { channel }).catch(tolerate));
+    const read = this.#around === "unread" ? await this.#markerBeforeUnread() : undefined;
     if (generation !== this.#generation) return;
-    if (this.#around !== "unread") return this.#replace({ around: this.#around });
-    const row = answer ? answer.conversation : undefined;
-    if (!row?.unread) return this.#replace({});
-    const read = Math.max(row.read, this.#rows.get(channel)?.read ?? 0);
-    return this.#replace({ around: read + 1 }, read);
+    // The page can have jumped elsewhere meanwhile.
+    const around = this.#around;
+    await this.#replace(async () => {
+      if (around !== "unread") return this.#loadFirst({ around });
+      if (read === undefined) return this.#loadFirst({});
+      const next = await this.#loadFirst({ around: read + 1 });
+      const me = this.#socket.status.user;
+      this.firstUnread = next.messages.find(({ offset, user }) => offset > read && user !== me)?.offset;
+      return next;
+    });
   }
 
-  /** With `after`, loads what the timeline has now. `read` is the marker after which the unread messages begin. */
-  async #replace(window: Window, read = Infinity): Promise<void> {
-    const me = this.#socket.status.user;
+  /** Returns `undefined` if nothing is unread. Asks the cluster, because the list's row can be from before a time offline. */
+  async #markerBeforeUnread(): Promise<number | undefined> {
+    const channel = this.#channel;
+    const row = (await this.#socket.call("conversation", { channel }).catch(tolerate))?.conversation;
+    return row?.unread ? Math.max(row.read, this.#rows.get(channel)?.read ?? 0) : undefined;
+  }
+
+  /** Begins a new timeline. If `window` has no message, it has the newest ones. */
+  async #loadFirst(window: Window, limit = PAGE_MESSAGES): Promise<Timeline> {
+    const page = await this.#ask("messages", { channel: this.#channel, limit, ...window });
+    const isMissed = page.more_after || (window.after !== undefined && page.more_before);
+    if (page.messages.length === 0 && isMissed) return this.#loadFirst({});
+    const next = new Timeline();
+    next.addPage(page);
+    next.isLookingBack = window.around !== undefined;
+    this.#replay((record) => next.apply(record, this.#socket.status.user));
+    this.#next = next;
+    return next;
+  }
+
+  /** Loads the same part of the chat again, from its `oldest` message on, so that the reader keeps their place. */
+  async #loadAgain(oldest: number): Promise<Timeline> {
     const shown = this.timeline;
     const count = shown.messages.length;
-    const isAgain = window.after !== undefined;
-    const whileLive = shown.isLookingBack ? Math.min(count + MAX_PAGE_MESSAGES, MAX_MESSAGES) : Infinity;
-    const most = !isAgain ? PAGE_MESSAGES : shown.hasNewer ? count : whileLive;
-    const next = new Timeline();
-    const limit = () => Math.min(most - next.messages.length, MAX_PAGE_MESSAGES);
+    const followsEnd = !shown.hasNewer && !shown.isLookingBack;
+    const most = shown.hasNewer ? count : MAX_MESSAGES;
+    const next = await this.#loadFirst({ after: oldest - 1 }, Math.min(most, MAX_PAGE_MESSAGES));
+    const { from } = next;
+    while (next.to < shown.to) {
+      const room = followsEnd ? MAX_PAGE_MESSAGES : most - next.messages.length;
+      if (room <= 0 || (!followsEnd && next.from !== from)) break;
+      await this.#extend(next, "newer", Math.min(room, MAX_PAGE_MESSAGES));
+    }
+    // Messages have gone, or earlier ones have become visible.
+    const missing = Math.min(shown.hasOlder ? count : Infinity, PAGE_MESSAGES) - next.messages.length;
+    if (missing > 0) await this.#extend(next, "older", missing);
+    next.isLookingBack = shown.isLookingBack;
+    return next;
+  }
+
+  /** Replaces the timeline by the one that `load` returns. */
+  async #replace(load: () => Promise<Timeline>): Promise<void> {
     try {
-      const page = await this.#ask("messages", { channel: this.#channel, limit: limit(), ...window });
-      if (page.messages.length === 0 && (page.more_after || (isAgain && page.more_before)))
-        return await this.#replace({});
-      next.addPage(page);
-      next.isLookingBack = isAgain ? shown.isLookingBack : window.around !== undefined;
-      this.#replay((record) => next.apply(record, me));
-      this.#next = next;
-      if (isAgain) {
-        const { from } = next;
-        const keepsPlace = () => most === Infinity || (limit() > 0 && next.from === from);
-        while (next.to < shown.to && keepsPlace()) await this.#extend(next, "newer", limit());
-        // Messages have gone, or earlier ones have become visible.
-        const missing = Math.min(shown.hasOlder ? count : Infinity, PAGE_MESSAGES) - next.messages.length;
-        if (missing > 0) await this.#extend(next, "older", missing);
-        next.isLookingBack = shown.isLookingBack;
-      }
-      this.firstUnread ??= page.messages.find(({ offset, user }) => offset > read && user !== me)?.offset;
-      this.timeline = next;
+      this.timeline = await load();
       this.hasHistory = true;
     } catch (cause) {
       if (errorOf(cause).code !== "denied") throw cause;
       if (this.hasHistory) this.timeline = new Timeline();
       this.hasHistory = false;
-      this.#replay((record) => this.timeline.apply(record, me));
+      this.#replay((record) => this.timeline.apply(record, this.#socket.status.user));
     } finally {
       this.#next = undefined;
       this.#heard = undefined;

@@ -14,6 +14,7 @@ const PAGES_AT_ONCE = 5;
 /** A check of the order takes this many rows more than have moved, because further ones can move meanwhile. */
 const SPARE_ROWS = 10;
 const MAX_UNREAD = 1_000;
+/** Loads and checks that news cause are at least this far apart. */
 const RELOAD_PAUSE_MS = 1_000;
 
 export const EMPTY_LIST: ListSnapshot = {
@@ -109,10 +110,12 @@ export class Rows {
     const hasJoined = type === "joined" && user === this.#socket.status.user;
     const isRaised = type === "message" ? !quiet : hasJoined && !earlier;
     const isImported = type === "changed" && (row.last?.offset ?? 0) > (earlier?.last?.offset ?? 0);
+    // News of a row beyond the loaded pages must not load them all again.
     const mayBeFarDown = this.#hasMore && type !== "changed";
+    // New rights, a restore and the end of hiding can put a row anywhere.
     const isUnknown = hasJoined || (!isRaised && (isImported || type === "deleted" || (isNew && !mayBeFarDown)));
     if (isRaised) this.#order.raise(channel);
-    if ((isRaised || isUnknown) && this.#order.isInDoubtAfter(channel)) this.#doubted.add(channel);
+    if ((isRaised || isUnknown) && this.#order.noteMove(channel)) this.#doubted.add(channel);
     if (isUnknown) this.#reloadSoon();
   }
 

@@ -63,7 +63,7 @@ export class Saved {
     }
   }
 
-  /** Returns why that has failed. */
+  /** Saves a change. Returns the problem if the storage refuses it. */
   put({ id, method, channel, time, args, tries, claim, error }: Change): Problem | undefined {
     try {
       this.#storage.setItem(this.#prefix + id, JSON.stringify({ method, channel, time, args, tries, claim, error }));

@@ -4,7 +4,6 @@ import { Centrifuge, type Subscription, UnauthorizedError } from "centrifuge";
 import { ChatError, errorOf, type Problem, problemOf } from "./errors.mjs";
 import type { Hub } from "./hub.mjs";
 import { byteLength, textOf } from "./json.mjs";
-import { SETTLE_MS } from "./tabs.mjs";
 import type { ConnectionSnapshot, ConnectOptions } from "./types.mjs";
 import type { Calls } from "./wire.mjs";
 
@@ -22,8 +21,8 @@ export const CONNECTING: ConnectionSnapshot = {
 };
 
 export interface Attempts {
-  /** Runs just before each attempt. It can put the attempt off for a moment, or throw to end the call. */
-  before?: () => "wait" | undefined;
+  /** Runs just before each attempt. It can return milliseconds to wait instead, or throw to end the call. */
+  before?: () => number | undefined;
   /** Runs after each attempt that is to be repeated. It may change the arguments. */
   failed?: (problem: Problem) => void;
 }
@@ -172,8 +171,9 @@ export class Socket {
         await this.#pause();
       }
       try {
-        if (attempts.before?.() !== "wait") return await work();
-        await this.#pause(SETTLE_MS);
+        const waitMs = attempts.before?.();
+        if (!waitMs) return await work();
+        await this.#pause(waitMs);
       } catch (cause) {
         const error = errorOf(cause);
         if (error.code !== "busy" && error.code !== "offline") throw error;

@@ -143,7 +143,8 @@ export function prepareThread(parts: Parts, channel: string, options: ThreadOpti
   const actions: ThreadActions = {
     send(data, { quiet } = {}) {
       const args = { channel, id: newId(), data: copyOf(data), ...readPosition(), ...(quiet && { quiet: true }) };
-      if (!quiet) void opened?.pages.jumpTo();
+      const awaitsUnread = options.around === "unread" && !opened?.pages.isLoaded;
+      if (!quiet && !awaitsUnread) void opened?.pages.jumpTo();
       return add({ method: "send", args });
     },
     retry: (id) => outbox.retry(id, readPosition()),
@@ -158,9 +159,8 @@ export function prepareThread(parts: Parts, channel: string, options: ThreadOpti
       const newest = pages.timeline.messages.at(-1)?.offset ?? 0;
       const offset = Number.isInteger(given) ? (given as number) : newest;
       deferred = page.document?.hidden ? { offset, epoch: feed.epoch } : undefined;
-      if (deferred) return;
-      if (offset >= newest) pages.lookAhead();
-      if (offset <= Math.max(pages.marked, rows.get(channel)?.read ?? 0)) return;
+      pages.noteReader(offset >= newest ? "at the end" : "further up");
+      if (deferred || offset <= Math.max(pages.marked, rows.get(channel)?.read ?? 0)) return;
       pages.marked = Math.min(offset, pages.timeline.end);
       void add({ method: "read", args: target(pages.isLoaded ? pages.marked : offset) });
     },

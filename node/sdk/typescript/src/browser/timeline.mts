@@ -113,6 +113,11 @@ export class Timeline {
     this.#trim(this.isLookingBack);
   }
 
+  /** Takes no further messages, because some before them are missing. */
+  stop(): void {
+    this.to = Math.min(this.to, this.#items.at(-1)?.message.offset ?? Infinity);
+  }
+
   dropBelow(offset: number): void {
     this.#items = this.#items.filter((item) => item.message.offset >= offset);
   }

@@ -7,11 +7,11 @@ import type { Problem } from "./errors.mjs";
 export interface ConnectOptions extends Partial<Omit<Options, "getToken">> {
   /** The gateway's port for users, such as `wss://chat.example.com/connection/websocket`. */
   url: string;
-  /** Asks your backend for the user's token. Return `null` if nobody is signed in. After any other failure, it is called again. */
+  /** Asks your backend for the user's token. Return `null` if nobody is signed in. After an error or any other answer, it is called again. */
   getToken?: () => Promise<string | null | undefined> | string | null | undefined;
   /** Keeps unsent messages and changes. The default is `localStorage`, where that works. `null` keeps them only in memory. */
   storage?: MessageStorage | null;
-  /** The user's name, for a page that starts offline. The default is the name in the first token. */
+  /** The user's name, so that a page that starts offline can save changes and sign out. The default is the name in the first token. */
   user?: string;
 }
 
@@ -61,7 +61,8 @@ export interface Chat {
   close: () => void;
   /**
    * Ends the chat for good in all the user's tabs, empties its snapshots, and deletes what is unsent or pending. Throws if
-   * the storage refuses that. Call `connect` for the next user.
+   * the storage refuses that. Before the first token, it needs the option `user` to find what earlier tabs have saved.
+   * Call `connect` for the next user.
    */
   signOut: () => void;
   /** @internal */
@@ -166,7 +167,7 @@ export interface Reaction {
   mine: boolean;
 }
 
-/** What the user has done, and the cluster lacks. */
+/** A message or another change that the cluster has not confirmed. */
 export interface Undelivered {
   /** A message keeps this id when it is stored. */
   id: string;
