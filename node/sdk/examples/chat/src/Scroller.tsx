@@ -133,8 +133,8 @@ export class Scroller extends PureComponent<Props, { isAway: boolean }> {
       thread.markRead();
     }
     this.#readTimer ??= window.setTimeout(this.#markRead, READ_AFTER_MS);
-    if (scrollTop < AHEAD_SCREENS * clientHeight) this.#load("older");
-    if (scrollHeight - scrollTop < (1 + AHEAD_SCREENS) * clientHeight) this.#load("newer");
+    if (thread.hasOlder && scrollTop < AHEAD_SCREENS * clientHeight) this.#load("older");
+    if (thread.hasNewer && scrollHeight - scrollTop < (1 + AHEAD_SCREENS) * clientHeight) this.#load("newer");
   }
 
   #load(side: "older" | "newer") {
