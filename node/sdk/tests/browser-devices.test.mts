@@ -12,7 +12,7 @@ import { conversation, type Row, type Thread } from "wiber/browser";
 import { type Device, eventually, FakeStorage, Site } from "./devices.mjs";
 import { Dice } from "./dice.mjs";
 import { Promises } from "./promises.mjs";
-import { isOlder, until } from "./support.mjs";
+import { until } from "./support.mjs";
 
 const PEOPLE = ["ada", "bob", "cy d"];
 const ROOMS = ["team", "brief"];
@@ -191,7 +191,7 @@ class Run {
 const [first = 1, last = first] = (process.env.WIBER_DEVICE_SEEDS ?? "1").split("..").map(Number);
 
 for (let seed = first; seed <= last; seed++) {
-  test(`what tabs have shown as done is done, with the seed ${seed}`, { skip: isOlder }, async (t) => {
+  test(`what tabs have shown as done is done, with the seed ${seed}`, async (t) => {
     const site = new Site({ limits: "reads=1000,messages=1000", lowestPort: 6_300 });
     t.after(() => site.end());
     await site.start();
@@ -203,7 +203,7 @@ for (let seed = first; seed <= last; seed++) {
     assert.equal(promises.checkedKinds.size, 9, `only ${[...promises.checkedKinds]} were checked`);
   });
 
-  test(`devices end equal to a new one, with the seed ${seed}`, { skip: isOlder }, async (t) => {
+  test(`devices end equal to a new one, with the seed ${seed}`, async (t) => {
     const site = new Site({ limits: "reads=1000,conversations=1000", lowestPort: 6_300 });
     t.after(() => site.end());
     await site.start();

@@ -4,12 +4,12 @@ import assert from "node:assert/strict";
 import { after, afterEach, before, describe, test } from "node:test";
 import { conversation, type Thread } from "wiber/browser";
 import { becomes, type Device, FakeStorage, range, Site, texts } from "./devices.mjs";
-import { isOlder, until } from "./support.mjs";
+import { until } from "./support.mjs";
 
 const stateOf = (device: Device) => device.chat.connection.getSnapshot().state;
 const endsOf = (thread: Thread) => [texts(thread)[0], texts(thread).at(-1), thread.getSnapshot().hasNewer];
 
-describe("the library for pages", { skip: isOlder }, () => {
+describe("the library for pages", () => {
   const site = new Site({ limits: "messages=1000,reads=1000", lowestPort: 6_600 });
   before(() => site.start());
   afterEach(() => site.closeDevices());

@@ -9,7 +9,7 @@ import { Message } from "wiber";
 import { type Chat, connect, conversation, hasRead, type ListSnapshot, otherOf } from "wiber/browser";
 import { useConnection, useList, useThread } from "wiber/react";
 import { becomes, type Device, FakeStorage, range, Site, texts } from "./devices.mjs";
-import { isOlder, Program, until } from "./support.mjs";
+import { Program, until } from "./support.mjs";
 
 const stateOf = (device: Device) => device.chat.connection.getSnapshot().state;
 
@@ -43,7 +43,7 @@ test("a conversation's name tells the other person", () => {
   );
 });
 
-describe("the library for pages", { skip: isOlder }, () => {
+describe("the library for pages", () => {
   const site = new Site({ limits: "messages=1000", lowestPort: 6_000 });
   before(() => site.start());
   afterEach(() => site.closeDevices());

@@ -6,7 +6,7 @@ import { readFileSync } from "node:fs";
 import { after, before, describe, test } from "node:test";
 import { Chat, Conflict, conversation, type MessageJob, NotPermitted, Queue, UnknownSeen, Worker } from "wiber";
 import { type TemporaryCluster, temporaryCluster } from "wiber/testing";
-import { isOlder, until } from "./support.mjs";
+import { until } from "./support.mjs";
 
 interface Examples {
   sent: unknown[];
@@ -16,7 +16,7 @@ interface Examples {
 const chat = new Chat();
 const isRecent = (time?: Date) => Math.abs(Number(time) - Date.now()) < 120_000;
 
-describe("a chat", { skip: isOlder }, () => {
+describe("a chat", () => {
   let cluster: TemporaryCluster;
   before(async () => {
     process.env.WIBER_APP_QUEUE = "heard";

@@ -14,13 +14,9 @@ SECRET = "s" * 32
 CALLS = ["participants", "leave", "block", "unblock", "delete", "edit", "react", "set", "blocks", "report"]
 
 
-def await_format(nodes: Nodes) -> None:
-    wait_for("log format 8", lambda: int(nodes.ask("FORMAT")[0].split()[2]) >= 8)
-
-
 class Gateway:
     def __init__(self, nodes: Nodes, start: Start, folder: Path, *flags: str, **variables: str) -> None:
-        await_format(nodes)
+        nodes.await_ready()
         (folder / "secret").write_text(SECRET)
         own = "--bind 127.0.0.1 --port 0 --app-port 0 --app-secret-file secret --app-limit messages=1000,reads=10000"
         # The tests use `site` without a token.

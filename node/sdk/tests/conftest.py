@@ -49,13 +49,6 @@ def start(tmp_path: Path) -> Iterator[Start]:
         program.process.wait()
 
 
-@pytest.fixture(params=[8, 4], ids=lambda number: f"format {number}")
-def log_format(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int:
-    """Sets the log format of the nodes that later fixtures start."""
-    monkeypatch.setenv("WIBER_MAX_LOG_FORMAT", str(request.param))
-    return int(request.param)
-
-
 @pytest.fixture
 def nodes(tmp_path: Path) -> Iterator[Nodes]:
     """Three nodes that are not started yet."""
@@ -69,7 +62,7 @@ def shared_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
     node = Nodes(tmp_path_factory.mktemp("shared"), 1)
     try:
         node.start()
-        wait_for("the newest log format", lambda: int(node.ask("FORMAT")[0].split()[2]) >= 6)
+        node.await_ready()
         yield node
     finally:
         node.end()

@@ -7,7 +7,7 @@ import { connect, Socket } from "node:net";
 import { after, test } from "node:test";
 import { Client, Queue, Worker } from "wiber";
 import { temporaryCluster } from "wiber/testing";
-import { isOlder, logged, until } from "./support.mjs";
+import { logged, until } from "./support.mjs";
 
 const { addresses, client, stop } = await temporaryCluster();
 after(stop);
@@ -35,7 +35,7 @@ test("an operator's setting survives until the code's value changes", async () =
   const steps: [() => Promise<unknown>, number][] = [
     [() => program(4).counts(), 7],
     [() => program(4).jobs(), 7],
-    [() => program(3).enqueue(1), isOlder ? 3 : 7],
+    [() => program(3).enqueue(1), 7],
     [() => program(3).declare(), 3],
     [() => program(4).enqueue(1), 4],
   ];
@@ -47,10 +47,10 @@ test("an operator's setting survives until the code's value changes", async () =
   }
 });
 
-test("a batch of jobs with ids declares a queue that was just deleted", { skip: isOlder }, async (t) => {
-  const [queue, lines, nowMs] = [new Queue("deleted"), logged(), performance.now()];
+test("a batch of jobs with ids declares a queue that was just deleted", async () => {
+  const queue = new Queue("deleted");
+  const lines = logged();
   const add = (ids: string) => client.batch([...ids].map((id) => queue.message(1, { id })));
-  t.mock.method(performance, "now", () => nowMs);
   for (const ids of ["ab", "cd"]) await add(ids);
   execFileSync("wiber", ["topics", "delete", "deleted", "--yes"]);
   await add("ef");

@@ -11,14 +11,13 @@ import { temporaryCluster } from "wiber/testing";
 const { Queue, Worker } = wiber;
 const run = promisify(execFile);
 const numbers = (count: number) => [...Array(count).keys()];
-const isOlder = process.env.WIBER_MAX_LOG_FORMAT === "4";
 wiber.setLogger({ warn() {}, info() {} });
 
 async function until(holds: () => Promise<unknown>): Promise<void> {
   for (const endMs = Date.now() + 60_000; !(await holds()); await sleep(30)) assert(Date.now() < endMs, `${holds}`);
 }
 
-test("a record has each attempt with its worker and its whole error", { skip: isOlder }, async (t) => {
+test("a record has each attempt with its worker and its whole error", async (t) => {
   await temporaryCluster(t);
   class NoStock extends Error {}
   const queue = new Queue("q");
@@ -39,7 +38,6 @@ test("a record has each attempt with its worker and its whole error", { skip: is
 test("a job enqueues its successor", async (t) => {
   const { client } = await temporaryCluster(t);
   const [unique, delayMs] = ["poll", 600_000];
-  if (isOlder) return assert.rejects(new Queue("q").enqueue(0, { unique }), /needs_upgrade.*wiber switch-format/);
   for (const queue of [new Queue<number>("a"), new Queue<number>("b", { keepResultMs: 0 })]) {
     const first = await queue.enqueue(0, { unique, delayMs });
     const [kept] = await client.batch([queue.message(0, { unique })]);
@@ -51,7 +49,7 @@ test("a job enqueues its successor", async (t) => {
   }
 });
 
-test("an invalid successor makes its job dead at once", { skip: isOlder }, async (t) => {
+test("an invalid successor makes its job dead at once", async (t) => {
   await temporaryCluster(t);
   const [queue, ordered] = [new Queue("q", { maxDeliveries: 2 }), new Queue("ordered", { order: "key" })];
   const job = await queue.enqueue(0);
@@ -75,7 +73,7 @@ test("many jobs pass a duplicate that refuses a batch", async (t) => {
   assert.deepEqual([error.index, error.enqueued.length, (await queue.counts()).waiting], [1_001, 1_000, 2_107]);
 });
 
-test("jobs are searched and steered by a filter, under ten thousand waits", { skip: isOlder }, async (t) => {
+test("jobs are searched and steered by a filter, under ten thousand waits", async (t) => {
   await temporaryCluster(t);
   const queue = new Queue("q");
   assert.deepEqual(await queue.search(), []);
@@ -116,18 +114,14 @@ test("a schedule belongs to its queue", async (t) => {
   await temporaryCluster(t);
   const [mails, reports, cron] = [new Queue("mails"), new Queue("reports"), "@yearly"];
   await mails.schedule("nightly", { cron, data: 7, jobName: "the digest" });
-  if (isOlder) {
-    await assert.rejects(reports.schedule("nightly", { cron }), /mails has a schedule nightly/);
-  } else {
-    await reports.schedule("nightly", { cron });
-    await mails.pauseSchedule("nightly");
-    new Worker(mails, (job) => [job.name, job.data]);
-    const job = await mails.runSchedule("nightly");
-    assert.deepEqual(await job.result(), ["the digest", 7]);
-    const [paused] = await mails.schedules();
-    assert.deepEqual([paused?.paused, paused?.runs[0]?.jobId], [true, job.id]);
-    await mails.resumeSchedule("nightly");
-  }
+  await reports.schedule("nightly", { cron });
+  await mails.pauseSchedule("nightly");
+  new Worker(mails, (job) => [job.name, job.data]);
+  const job = await mails.runSchedule("nightly");
+  assert.deepEqual(await job.result(), ["the digest", 7]);
+  const [paused] = await mails.schedules();
+  assert.deepEqual([paused?.paused, paused?.runs[0]?.jobId], [true, job.id]);
+  await mails.resumeSchedule("nightly");
   await reports.unschedule("nightly");
   const [left] = await mails.schedules();
   assert.deepEqual([left?.jobName, left?.paused, await reports.schedules()], ["the digest", false, []]);
@@ -147,15 +141,12 @@ test("a deleted queue comes back whole", async (t) => {
     () => until(async () => (await queue.schedules()).length),
   ]) {
     await run("wiber", ["topics", "delete", "q", "--yes"]);
-    // A producer that uses `PUBLISH` checks at most every 100 ms that its queue exists. Wait until the next check is
-    // due.
-    await sleep(100);
     await use();
     assert.match(await (await fetch(new URL("/api/queues/q", url))).text(), /"retention":"done".*"order":"key"/);
   }
 });
 
-test("a unique name selects only its job", { skip: isOlder }, async (t) => {
+test("a unique name selects only its job", async (t) => {
   await temporaryCluster(t);
   const queue = new Queue("q");
   const [first, tenth] = [await queue.enqueue(0, { unique: "r 1" }), await queue.enqueue(0, { unique: "r 10" })];

@@ -72,6 +72,9 @@ class Nodes:
             with self.log(at).open("ab") as log:
                 self.processes[at] = subprocess.Popen(list(map(str, command)), cwd=self.folder, stdout=log, stderr=log)
 
+    def await_ready(self) -> None:
+        wait_for("a cluster that serves clients", lambda: int(self.ask("FORMAT")[0].split()[2]) >= 8)
+
     def log(self, at: int) -> Path:
         return self.folder / f"n{at}.log"
 

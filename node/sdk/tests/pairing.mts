@@ -1,6 +1,6 @@
 /**
  * The program that `test_pairings.py` runs with each version of the TypeScript library. It uses only the API of the
- * first release.
+ * previous release.
  */
 
 import { existsSync } from "node:fs";

@@ -1,5 +1,5 @@
 """The program that `test_pairings.py` runs with each version of the Python library. It uses only the API of the
-first release.
+previous release.
 """
 
 import asyncio

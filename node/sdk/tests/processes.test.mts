@@ -6,12 +6,12 @@ import { after, before, describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import * as wiber from "wiber";
 import { type TemporaryCluster, temporaryCluster } from "wiber/testing";
-import { isOlder, logged, Program, stopInJob, until } from "./support.mjs";
+import { logged, Program, stopInJob, until } from "./support.mjs";
 
 const WORKER = 'import("./build/apps/worker.mjs")';
 const script = (t: TestContext, text: string, env = {}) => new Program(t, ["node", "-e", text], { env });
 
-describe("a worker's process", { skip: isOlder }, () => {
+describe("a worker's process", () => {
   let cluster: TemporaryCluster;
   before(async () => {
     cluster = await temporaryCluster();

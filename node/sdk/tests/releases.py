@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from nodes import ROOT, SDK
 
-COMMITS = {"0.4.0": "75adc23c", "0.5.0": "13e8c139"}
+COMMITS = {"0.4.0": "75adc23c", "0.5.0": "13e8c139", "0.6.0": "aed63070"}
 TODAY = SDK / "python"
 
 

@@ -31,7 +31,7 @@ import {
 } from "wiber";
 import { capture, makeJob, temporaryCluster } from "wiber/testing";
 import { z } from "zod";
-import { isOlder, logged, until } from "./support.mjs";
+import { logged, until } from "./support.mjs";
 
 const { addresses, stop } = await temporaryCluster();
 after(stop);
@@ -144,9 +144,9 @@ test("a wrong call throws in the handler", async () => {
 });
 
 test("the call that would overfill a finish or a step throws, and the earlier ones are stored", async (t) => {
-  for (const inStep of isOlder ? [false] : [false, true]) {
+  for (const inStep of [false, true]) {
     for (const [bytes, fitting] of [
-      [1, isOlder ? 999 : 1_000],
+      [1, 1_000],
       [800_000, 2],
       [1_100_000, 0],
     ] as const) {
@@ -164,17 +164,7 @@ test("the call that would overfill a finish or a step throws, and the earlier on
   assert.match(logOf(uncaught), /dead after attempt 1/);
 });
 
-test("an older cluster refuses a step before it runs, and progress does no harm", { skip: !isOlder }, async (t) => {
-  const handle = await start(t, async (job) => {
-    job.progress(0.5);
-    await assert.rejects(job.step("charge", assert.fail), /needs_upgrade.*switch-format/);
-  });
-  await handle.result(PATIENCE_MS);
-  await assert.rejects(handle.signal("go"), /needs_upgrade/);
-  assert.match(lines.join("\n"), /^warn the progress of a job is not stored.*needs_upgrade/m);
-});
-
-describe("on a cluster", { skip: isOlder, concurrency: 4 }, () => {
+describe("on a cluster", { concurrency: 4 }, () => {
   test("the size of a value does not change its meaning in a step, a task's data or a result", async (t) => {
     const updates = [{ name: "new" }, { email: null }, { name: "", city: { zip: 0 } }];
     const queue = newQueue();
@@ -572,9 +562,7 @@ describe("on a cluster", { skip: isOlder, concurrency: 4 }, () => {
   }
 });
 
-test("middleware sees a sleep, its span has no error, and children continue the trace", {
-  skip: isOlder,
-}, async (t) => {
+test("middleware sees a sleep, its span has no error, and children continue the trace", async (t) => {
   const [exporter, queue, seen] = [new InMemorySpanExporter(), newQueue(), [] as unknown[]];
   new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
   t.after(

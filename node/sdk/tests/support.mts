@@ -10,7 +10,6 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, setLogger } from "wiber";
 
 export const SDK = resolve(createRequire(import.meta.url).resolve("wiber/package.json"), "../..");
-export const isOlder = process.env.WIBER_MAX_LOG_FORMAT === "4";
 
 export async function until(holds: () => unknown, explain = () => `${holds}`): Promise<void> {
   for (const endMs = Date.now() + 120_000; !(await holds()); await sleep(30)) assert(Date.now() < endMs, explain());

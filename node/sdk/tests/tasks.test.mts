@@ -9,7 +9,7 @@ import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@
 import { Defer, InvalidData, type Job, type Middleware, Queue, Reject, serveProbes, use, Worker } from "wiber";
 import { capture, makeJob, temporaryCluster } from "wiber/testing";
 import { z } from "zod";
-import { isOlder, logged, until } from "./support.mjs";
+import { logged, until } from "./support.mjs";
 
 const { client, stop } = await temporaryCluster();
 after(stop);
@@ -198,7 +198,7 @@ test("the last failure runs each hook, and no report has the objects of the erro
   assert.doesNotMatch(`${stored} ${lines}`, /SECRET/);
 });
 
-test("a task's cron has the task's limits", { skip: isOlder }, async () => {
+test("a task's cron has the task's limits", async () => {
   const [queue, options] = [new Queue("cron"), { cron: "0 3 29 2 *", maxDeliveries: 1, maxRunMs: 50 }];
   const handle = (_: undefined, { signal }: Job) => sleep(600_000, null, { signal });
   const worker = new Worker(queue, [queue.task("nightly", handle, { ...options, schema: z.undefined() })]);

@@ -249,8 +249,7 @@ def test_a_result_arrives_as_it_is(caplog: pytest.LogCaptureFixture) -> None:
             assert "looks the same" in str(error), seed
             continue
         read = task._load_result(decoded(kind, body.decode(), None), type_with_notes(kind, body.decode(), None))
-        warnings = [text for text in caplog.messages if "before 0.5.0" not in text]
-        assert (shown(read), warnings) == (shown(value), []), (seed, hint)
+        assert (shown(read), caplog.messages) == (shown(value), []), (seed, hint)
 
 
 def unlike_updates(count: int) -> list[Update]:
@@ -308,9 +307,8 @@ def test_a_tracer_neither_logs_nor_forwards_notes(parent: str, count: int, caplo
     message = task.options(id="a", headers=given).message(value)
     assert repr(run(task, message)) == repr(value)
     assert task.message(value).headers["job-call"][:16] not in str(message.headers)
-    # Workers of an earlier release pass the raw headers to their tracer, which can drop a `traceparent` that is too
-    # long. So the test allows that loss (`may_drop`) for raw headers. Headers cleaned by `without_own` must lose
-    # nothing.
+    # A program can pass the raw headers to its tracer, which can drop a `traceparent` that is too long. So the test
+    # allows that loss (`may_drop`) for raw headers. Headers cleaned by `without_own` must lose nothing.
     for headers, may_drop in (message.headers, count > 1), (wiber.forms.tracing.without_own(message.headers), False):
         propagate.inject(forwarded := dict[str, str](), propagate.extract(headers))
         assert forwarded == given or (may_drop and not forwarded)
@@ -359,7 +357,7 @@ def test_notes_without_room_leave_the_json_as_it_is(caplog: pytest.LogCaptureFix
     message = task.message(updates)
     assert json.loads(message.body) == {"value": [of.model_dump(mode="json") for of in updates]}
     assert [of.model_fields_set for of in run(task, message)] == [of.model_fields_set for of in updates]
-    assert "before 0.5.0" in caplog.text and "fields marked as set" in caplog.text
+    assert not caplog.text
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 import wiber
-from chat_users import Gateway, User, await_format
+from chat_users import Gateway, User
 from conftest import Start
 from nodes import PATIENCE, Nodes
 
@@ -23,7 +23,7 @@ def gateway(own_node: Nodes, chat: wiber.Chat, start: Start, tmp_path: Path) -> 
 
 @pytest.fixture
 def chat(own_node: Nodes) -> Iterator[wiber.Chat]:
-    await_format(own_node)
+    own_node.await_ready()
     with wiber.Client(own_node.addresses) as client:
         chat = wiber.Chat(client=client)
         for person in "ada", "bob":

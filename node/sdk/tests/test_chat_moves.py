@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 import wiber
-from chat_users import Gateway, User, await_format
+from chat_users import Gateway, User
 from conftest import Start
 from nodes import BINARIES, Nodes, wait_for
 
@@ -25,7 +25,7 @@ def new_node(tmp_path: Path) -> Iterator[Nodes]:
     node = Nodes(tmp_path / "new", 1)
     try:
         node.start()
-        await_format(node)
+        node.await_ready()
         yield node
     finally:
         node.end()

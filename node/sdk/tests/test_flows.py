@@ -12,7 +12,7 @@ import pytest
 import wiber
 from conftest import Start
 from nodes import PATIENCE, Nodes, wait_for
-from wiber import threads
+from wiber.connections import threads
 from wiber.connections.connection import Answer, Connection, NodeFailed
 from wiber.testing import make_job, running
 from wiber.workers.contact import Contact
@@ -221,16 +221,6 @@ def test_a_handler_keeps_its_unique_name(new_queue: str, cause: str, monkeypatch
         queue.enqueue(0, delay=4).result(PATIENCE)
         release.set()
         assert second.result(PATIENCE) is True
-
-
-@pytest.mark.parametrize("log_format", [5], indirect=True)
-def test_format_5_drops_no_successor_silently(log_format: int, nodes: Nodes, caplog: pytest.LogCaptureFixture) -> None:
-    nodes.start()
-    wait_for("the format", lambda: nodes.ask("FORMAT") == ["OK format 5"])
-    queue = wiber.Queue("q", client=wiber.Client(nodes.addresses))
-    with wiber.Worker(queue, lambda job: job.step("next", lambda: job.enqueue(queue, unique="ü b"))):
-        queue.enqueue(unique="ü b", delay=0.01).result(PATIENCE)
-    assert "leaves out a job with its own unique name" in caplog.text
 
 
 @pytest.mark.parametrize("event", ["cancel", "signal", "join"])

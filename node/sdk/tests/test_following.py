@@ -107,17 +107,13 @@ def test_the_nodes_move_one_by_one_and_then_all_at_once(fleet: Fleet) -> None:
 
 
 @slow
-def test_the_format_is_switched_and_a_new_cluster_is_forced(fleet: Fleet, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("WIBER_MAX_LOG_FORMAT", "5")
+def test_the_nodes_restart_in_turn_and_a_new_cluster_is_forced(fleet: Fleet) -> None:
     fleet.place(*"abc")
     fleet.launch()
-    monkeypatch.delenv("WIBER_MAX_LOG_FORMAT")
     for name in "abc":
         fleet.stop(name)
         fleet.start(name)
         fleet.check()
-    fleet.wiber("switch-format")
-    fleet.check()
     fleet.stop()
     for name in "ac":
         shutil.rmtree(fleet.folder / ".data" / name)

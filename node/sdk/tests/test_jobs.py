@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import os
-import time
 from typing import Any
 
 import pytest
@@ -12,7 +11,7 @@ from nodes import Nodes, wait_for
 
 
 @pytest.fixture
-def cluster(log_format: int, nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> Nodes:
+def cluster(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> Nodes:
     nodes.start()
     nodes.ask("PUB t x")
     client = wiber.Client(nodes.addresses)
@@ -20,11 +19,9 @@ def cluster(log_format: int, nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> N
     return nodes
 
 
-only_new = pytest.mark.parametrize("log_format", [8], indirect=True)
 pytestmark = pytest.mark.usefixtures("cluster")
 
 
-@only_new
 def test_a_record_has_each_attempt_with_its_worker_and_its_whole_error() -> None:
     queue, errors = wiber.Queue("q"), [KeyError("first " + "ü" * 500_000 + " last")]
 
@@ -48,7 +45,6 @@ def test_a_record_has_each_attempt_with_its_worker_and_its_whole_error() -> None
     assert (queue.job("never").get(), wiber.Queue("none").job("never").state()) == (None, None)
 
 
-@only_new
 @pytest.mark.parametrize("keep_result", [0, 60])
 def test_a_job_enqueues_its_successor(keep_result: int) -> None:
     queue = wiber.Queue("q", keep_result=keep_result)
@@ -64,7 +60,6 @@ def test_a_job_enqueues_its_successor(keep_result: int) -> None:
         wait_for("the series", lambda: queue.counts()["done"] == 4)
 
 
-@only_new
 def test_an_invalid_successor_makes_its_job_dead_at_once() -> None:
     queue, ordered = wiber.Queue("q", max_deliveries=2), wiber.Queue("ordered", order="key")
     job, worker = queue.enqueue(), wiber.Worker(queue, lambda job: job.enqueue(ordered, key="k", priority=1))
@@ -90,7 +85,6 @@ def test_many_jobs_pass_a_duplicate_that_refuses_a_batch() -> None:
     assert (refused.value.index, len(refused.value.enqueued), queue.counts()["waiting"]) == (1001, 1000, 2107)
 
 
-@only_new
 def test_jobs_are_searched_retried_and_cancelled_by_a_filter() -> None:
     queue = wiber.Queue("q")
     assert queue.search() == []
@@ -122,7 +116,6 @@ def test_delayed_jobs_are_listed_dead_ones_retried_and_a_wait_can_come_first() -
     assert [job["id"] for job in queue.jobs("delayed")] == ["later"]
 
 
-@only_new
 def test_ten_thousand_waits_share_a_client() -> None:
     async def main() -> list[Any]:
         jobs = await queue.aenqueue_many(range(10_000))
@@ -137,19 +130,15 @@ def test_ten_thousand_waits_share_a_client() -> None:
     assert set(map(type, asyncio.run(main()))) == {wiber.JobCancelled}
 
 
-def test_a_schedule_belongs_to_its_queue(log_format: int) -> None:
+def test_a_schedule_belongs_to_its_queue() -> None:
     mails, reports = wiber.Queue("mails"), wiber.Queue("reports")
     mails.schedule("nightly", 7, cron="@yearly", job_name="the digest")
-    if log_format == 4:
-        with pytest.raises(wiber.Refused, match="mails has a schedule nightly"):
-            reports.schedule("nightly", cron="@yearly")
-    else:
-        reports.schedule("nightly", cron="@yearly")
-        mails.pause_schedule("nightly")
-        with wiber.Worker(mails, lambda job: [job.name, job.data]):
-            assert mails.run_schedule("nightly").result(30) == ["the digest", 7]
-        assert [(of["paused"], of["runs"][0]["state"]) for of in mails.schedules()] == [(True, "done")]
-        mails.resume_schedule("nightly")
+    reports.schedule("nightly", cron="@yearly")
+    mails.pause_schedule("nightly")
+    with wiber.Worker(mails, lambda job: [job.name, job.data]):
+        assert mails.run_schedule("nightly").result(30) == ["the digest", 7]
+    assert [(of["paused"], of["runs"][0]["state"]) for of in mails.schedules()] == [(True, "done")]
+    mails.resume_schedule("nightly")
     reports.unschedule("nightly")
     listed = [(of["name"], of["job_name"], of["paused"]) for of in mails.schedules() + reports.schedules()]
     assert listed == [("nightly", "the digest", False)]
@@ -165,9 +154,6 @@ def test_a_deleted_or_restored_queue_comes_back_whole(cluster: Nodes) -> None:
     with wiber.Worker(first, lambda job: job.enqueue(queue)):
         for add in queue.enqueue, lambda: queue.client.batch([queue.message(id=1)]), lambda: first.enqueue().result(30):
             cluster.ask("TOPIC q --delete")
-            # A producer that uses `PUBLISH` checks at most every 100 ms that its queue exists. Wait until the next
-            # check is due.
-            time.sleep(0.1)
             add()
             assert is_whole()
     with wiber.Worker(queue, lambda _: None, cron="@yearly"):
@@ -180,27 +166,6 @@ def test_a_deleted_or_restored_queue_comes_back_whole(cluster: Nodes) -> None:
         wait_for("the queue after the restore", lambda: is_whole() and queue.schedules())
 
 
-@pytest.mark.parametrize("log_format", [4], indirect=True)
-def test_new_calls_name_the_switch_and_work_right_after_it(cluster: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delenv("WIBER_MAX_LOG_FORMAT")
-    cluster.kill()
-    cluster.start()
-    queue = wiber.Queue("q", keep_done=0)
-    with wiber.Worker(queue, lambda job: job.data):
-        done = queue.enqueue("early")
-        done.result(30)
-    job = queue.enqueue(id="a", name="mail")
-    calls: list[Any] = [lambda: queue.enqueue(unique="u"), lambda: queue.enqueue(priority=1), job.get, queue.search]
-    for call in calls:
-        with pytest.raises(wiber.Refused, match="needs_upgrade.*wiber switch-format"):
-            call()
-    cluster.switch_format()
-    assert all(call() for call in calls)
-    assert queue.enqueue(id="a", name="mail").duplicate and job.cancel()
-    assert done.result(30) == queue.job(done.id).result(30) == "early"
-
-
-@only_new
 def test_a_worker_stops_although_its_join_swallows_a_cancellation(monkeypatch: pytest.MonkeyPatch) -> None:
     steps = []
 

@@ -1,4 +1,4 @@
-"""Tests that long details never break what an earlier release could do, or has begun. See `forms/trailer.py`."""
+"""Tests that long details arrive, also those that a release has stored. See `forms/trailer.py`."""
 
 import asyncio
 import functools
@@ -67,13 +67,26 @@ def test_other_data_is_still_a_conflict(new_queue: str) -> None:
 
 
 @each_writer
+def test_stored_jobs_and_steps_are_read(version: str, run: Run, new_queue: str) -> None:
+    assert run(version, "begin", "dict") == ""
+    queue = wiber.Queue(new_queue)
+    parent = queue.job("monday")
+    assert len(parent.steps()[0]["value"]) == 400
+    assert parent.cancel()
+    assert run(version, "enqueue", "dict") == "False"
+    queue.task(stock.update.function, name="update")
+    with wiber.Worker(queue):
+        assert queue.job("alone").result(PATIENCE) == 400
+
+
+@each_writer
 def test_a_parent_goes_on_with_its_step_and_its_children(version: str, run: Run, new_queue: str) -> None:
     assert run(version, "begin", "dict") == ""
     assert (children := wiber.Queue(new_queue).job("monday").children("shops")) and children.total < 2 * CHILDREN
     assert run("today", "go_on", "dict") == str(CHILDREN)
 
 
-@pytest.mark.parametrize("version", COMMITS)
+@each_writer
 def test_a_parent_goes_on_after_the_data_of_its_children_is_deleted(version: str, run: Run, new_queue: str) -> None:
     assert run(version, "begin", "dict", KEEP="0") == ""
     queue = wiber.Queue(new_queue)
@@ -159,9 +172,10 @@ def test_a_value_that_fits_only_without_its_details_arrives_without_them(
     assert "has no room for its details" in caplog.text
 
 
-def test_a_list_keeps_the_form_that_0_5_0_reads_and_repeats(run: Run) -> None:
-    assert run("today", "enqueue", "list") == "False"
-    assert run("0.5.0", "enqueue", "list") == "True"
+@pytest.mark.parametrize("kind", ["dict", "list"])
+def test_the_previous_release_repeats_a_job_in_the_same_form(kind: str, run: Run) -> None:
+    assert run("today", "enqueue", kind) == "False"
+    assert run("0.6.0", "enqueue", kind) == "True"
 
 
 def test_a_job_that_is_too_large_leaves_its_neighbours_their_details(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,7 +14,7 @@ import pytest
 import wiber
 from centrifuge import Client  # type: ignore[import-untyped]
 from conftest import Start
-from nodes import BINARIES, PATIENCE, SDK, Nodes, wait_for
+from nodes import BINARIES, PATIENCE, SDK, Nodes
 
 EXAMPLES = json.loads((SDK / "tests/messages.json").read_text())
 SECRET = "s" * 32
@@ -22,7 +22,6 @@ SECRET = "s" * 32
 
 @pytest.fixture
 def client(shared_node: Nodes) -> Iterator[wiber.Client]:
-    wait_for("log format 8", lambda: int(shared_node.ask("FORMAT")[0].split()[2]) >= 8)
     with wiber.Client(shared_node.addresses) as client:
         yield client
 

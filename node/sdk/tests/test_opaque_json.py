@@ -186,7 +186,7 @@ def test_a_message_keeps_its_text(own_node: Nodes, gateway: Gateway, tmp_path: P
         other = Nodes(tmp_path / name, 1)
         try:
             other.start()
-            wait_for("log format 8", lambda: int(other.ask("FORMAT")[0].split()[2]) >= 8)  # noqa: B023
+            other.await_ready()
             import_into(other, exported)
             again = export(other)
             assert all(value in again for value in values()), name

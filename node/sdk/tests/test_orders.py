@@ -41,7 +41,7 @@ def test_each_order_has_one_charge_and_one_result(nodes: Nodes, start: Start) ->
         wait_for("the charges", lambda: len(said("charge")) >= count)
 
     nodes.start()
-    wait_for("the newest log format", lambda: int(nodes.ask("FORMAT")[0].split()[2]) >= 5)
+    nodes.await_ready()
     client, jobs, began = wiber.Client(nodes.addresses, timeout=PATIENCE), list[wiber.JobHandle](), time.monotonic()
     orders, workers = wiber.Queue("orders", client=client), [work("--concurrency=8"), work("--concurrency=8")]
     for turn, first in enumerate(range(0, COUNT, ROUND)):

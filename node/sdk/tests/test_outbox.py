@@ -97,7 +97,7 @@ def test_each_driver_enqueues_exactly_if_it_commits(shop: Shop) -> None:
         assert shop.drained() == ["async"] * 4 + [b"\0\xff?%s"] * 4
 
 
-def test_a_task_in_sqlite_can_be_awaited_before_it_is_relayed(log_format: int, node: Nodes, tmp_path: Path) -> None:
+def test_a_task_in_sqlite_can_be_awaited_before_it_is_relayed(node: Nodes, tmp_path: Path) -> None:
     queue = wiber.Queue("sums", client=wiber.Client(node.addresses, timeout=PATIENCE))
 
     def connect() -> sqlite3.Connection:
@@ -146,7 +146,7 @@ def test_python_relays_what_typescript_writes(shop: Shop, caplog: pytest.LogCapt
     assert json.loads(writer.await_line("schema")) == [outbox.schema(), outbox.schema("sqlite")]
     assert len(writer.said("no relay has served")) == 1
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("wiber.outbox.writing._reports._quiet_until", {})
+        patch.setattr("wiber.jobs.outbox.writing._reports._quiet_until", {})
         shop.enqueue("python")
     assert "no relay has served" in caplog.text and shop.status().unserved > 3600
     with (
@@ -159,7 +159,7 @@ def test_python_relays_what_typescript_writes(shop: Shop, caplog: pytest.LogCapt
 
 
 @each_relay
-def test_the_position_guards_where_ids_do_not(log_format: int, shop: Shop, language: str) -> None:
+def test_the_position_guards_where_ids_do_not(shop: Shop, language: str) -> None:
     with shop.failing_deletes():
         shop.enqueue(1, 2)
         relay = shop.relay(language)

@@ -11,7 +11,6 @@ import os
 import shutil
 import subprocess
 import sys
-import time
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -91,8 +90,6 @@ def test_every_pairing_gets_its_results(upgrades: bool, released: Path, nodes: N
         play()
         assert nodes.ask("FORMAT") == released_format
         play(nodes.switch_format)
-        # The client libraries notice the new log format within five seconds.
-        time.sleep(6)
         (nodes.folder / "hold-16").unlink()
         play()
     for name in LIBRARIES:

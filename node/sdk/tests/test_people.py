@@ -23,6 +23,8 @@ import pytest
 import wiber
 from conftest import Start
 from nodes import BINARIES, PATIENCE, SDK, Nodes, wait_for
+from wiber import testing
+from wiber.forms.chat import message_of
 
 SECRET = "é" * 16
 KEY_FILES = json.loads((SDK / "tests/key-files.json").read_text())
@@ -78,8 +80,7 @@ def test_all_three_sign_the_same_claims_and_no_claim_replaces_the_user(tmp_path:
 
 
 def test_a_token_that_no_gateway_would_take_is_not_signed() -> None:
-    wrong = [("", SECRET, 1), ("ada", "short", 1), ("ada", f"{SECRET}\nshort", 1), ("ada", SECRET, 0)]
-    wrong.append(("ada", f"{SECRET}\n{SECRET}", 1))
+    wrong = [("", SECRET, 1), ("ada", "short", 1), ("ada", f"short\n{SECRET}", 1), ("ada", SECRET, 0)]
     assert not any(in_typescript("userToken", [[user, secret, {"ttlMs": ttl}] for user, secret, ttl in wrong]))
     for user, secret, ttl in wrong:
         with pytest.raises(ValueError, match=r"name|secret|ttl"):
@@ -121,42 +122,41 @@ def is_signed(token: str, key: bytes) -> bool:
     return signature + b"=" == base64.urlsafe_b64encode(hmac.digest(key, signed, "sha256"))
 
 
-def test_both_libraries_read_a_key_file_as_the_gateway_does() -> None:
-    rows: list[dict[str, Any]] = [{"text": f"#\n{line}", "secrets": [line]} for line in KEY_FILES["secrets"]]
-    rows += KEY_FILES["files"]
-    for line in KEY_FILES["public"]:
-        rows += [{"text": line, "error": "line 1 is public"}, {"text": MARK + line, "error": "line 2 is public"}]
-    for reason, lines in KEY_FILES["doubtful"].items():
-        for line in lines:
-            rows += [{"text": f"#\n{line}", "error": f"line 2 {reason}"}, {"text": MARK + line, "secrets": [line]}]
-    files = [row["text"].encode(row.get("encoding", "utf-8")) for row in rows]
-    for row, (python, typescript) in zip(rows, sign_in_both(files), strict=True):
-        if row.get("secrets"):
-            assert all(is_signed(token, row["secrets"][0].encode()) for token in (python, typescript)), (row, python)
-        else:
-            assert python == typescript, row
-            assert python.replace(" of the secret", "").startswith(row.get("error", "found no secret")), row
-            assert not any(line in python for line in row["text"].splitlines() if len(line) > 20)
-
-
-def test_a_plain_secret_signs_as_it_is() -> None:
+def test_both_libraries_sign_with_the_first_secret_of_a_key_file() -> None:
     lines = [*KEY_FILES["secrets"], *(line for lines in KEY_FILES["doubtful"].values() for line in lines)]
-    keys = [line.encode() for line in lines] + [start + bytes(range(99, 163)) for start in (b"\xff\xfe", b"# ", b"a\r")]
-    for key, (python, typescript) in zip(keys, sign_in_both(keys), strict=True):
-        assert is_signed(python, key), key
-        assert is_signed(typescript, key.decode(errors="replace").encode()), key
+    rows: list[dict[str, Any]] = [{"text": start + line, "secrets": [line]} for line in lines for start in ("", MARK)]
+    rows += [row for row in KEY_FILES["files"] if row.get("secrets") and "without a BOM" not in row["name"]]
+    files = [row["text"].encode(row.get("encoding", "utf-8")) for row in rows]
+    for row, tokens in zip(rows, sign_in_both(files), strict=True):
+        assert all(is_signed(token, row["secrets"][0].encode()) for token in tokens), (row, tokens)
 
 
-def test_random_secrets_need_no_mark() -> None:
-    source, letters = random.Random(1), string.ascii_letters + string.digits
-    django = string.ascii_lowercase + string.digits + "!@#$%^&*(-_=+)"
+def test_no_public_key_signs_and_no_error_quotes_it() -> None:
+    no_keys = ("https://", "issuer=", "eyJhbGci")
+    keys = [line for line in KEY_FILES["public"] if not line.startswith(no_keys)]
+    body = "MCowBQYDK2VwAyEAJobsMflAZIydzsbMpUAVdXupnAIBqz4y+hiqc0Str9s="
+    begin = "-----BEGIN PUBLIC KEY-----"
+    block = f"{begin}\n{body}\n-----END PUBLIC KEY-----\n"
+    texts = [*keys, *(MARK + key for key in keys), block, f"{begin}\n{body}\n{block}", f"{begin}\n{body}\n{SECRET}"]
+    files = [text.encode(encoding) for text in texts for encoding in ("utf-8", "utf-16", "utf-16-le", "utf-16-be")]
+    for file, (python, typescript) in zip(files, sign_in_both(files), strict=True):
+        assert python == typescript, file
+        assert python.startswith(("found no secret", "the first secret is")), file
+        assert not any(key in python for key in keys)
+
+
+def test_random_secrets_sign() -> None:
+    source = random.Random(1)
+    letters = string.ascii_letters + string.digits
+    django = string.ascii_lowercase + string.digits + "!@$%^&*(-_=+)"
     for alphabet in "0123456789abcdef", letters + "+/", letters + "-_", django:
-        wiber.user_token("ada", "\n".join("".join(source.choices(alphabet, k=50)) for _ in range(1_000)))
+        for _ in range(1_000):
+            wiber.user_token("ada", "".join(source.choices(alphabet, k=50)))
 
 
-def started(node: Nodes, log_format: int = 8) -> wiber.Chat:
+def started(node: Nodes) -> wiber.Chat:
     node.start()
-    wait_for("the log format", lambda: int(node.ask("FORMAT")[0].split()[2]) >= log_format)
+    node.await_ready()
     return wiber.Chat(client=wiber.Client(node.addresses, timeout=PATIENCE))
 
 
@@ -301,15 +301,6 @@ def test_erasing_a_user_spares_the_rooms_and_other_people(chat: wiber.Chat, node
     assert [of.topic for of in chat.conversations("ada").items] == ["dm:ada:kept"]
 
 
-def test_before_format_7_conversations_work_and_rooms_are_refused(node: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("WIBER_MAX_LOG_FORMAT", "6")
-    chat = started(node, 6)
-    node.ask("PUB dm:ada:bob ada: hi")
-    assert [of.unread for of in chat.conversations("bob").items] == [1]
-    assert code_of(lambda: chat.add_participant("team", "ada")) == "needs_upgrade"
-    assert chat.erase_user("ada") == wiber.Erased(conversations=1, rooms=0, blocks=0, messages=0)
-
-
 def test_a_wrong_argument_is_refused_before_it_becomes_a_command(chat: wiber.Chat) -> None:
     wrong: Any = "1\nPING"
     calls: list[Callable[[], object]] = [
@@ -405,3 +396,9 @@ def test_both_libraries_store_each_send_once_through_killed_nodes(nodes: Nodes, 
         stored.update((of.offset, (of.sender, of.data)) for of in page)
         before = page[0].offset
     assert stored == answered
+
+
+@pytest.mark.parametrize(("id", "deletes"), [("m-1", None), ("deleted:" + "5a" * 16, 1)])
+def test_the_header_of_a_notice_alone_deletes_nothing(id: str, deletes: int | None) -> None:
+    record = testing.make_job("ada: hello", queue="dm:ada:bob", id=id, headers={"wiber-deleted": "1"})
+    assert message_of(record).deletes == deletes

@@ -21,13 +21,13 @@ from wiber.testing import Cluster
 VALUES = [{"a": [1, None, "ü\n"]}, "7", '{"text": 1}', "", b"\xff\x00\n", b"text", None, 0]
 
 
-def test_data_and_results_keep_their_types(log_format: int, wiber_cluster: Cluster) -> None:
+def test_data_and_results_keep_their_types(wiber_cluster: Cluster) -> None:
     echo = wiber.Queue("echo")
     with wiber.Worker(echo, lambda job: job.data):
         assert [echo.enqueue(value, key="a b\n%").result(30) for value in VALUES] == VALUES
 
 
-def test_a_handle_tells_each_fate(log_format: int, wiber_cluster: Cluster) -> None:
+def test_a_handle_tells_each_fate(wiber_cluster: Cluster) -> None:
     queue, runs = wiber.Queue("q", max_deliveries=2, backoff=[0]), []
 
     def handle(job: wiber.Job) -> object:
@@ -57,7 +57,7 @@ def test_a_handle_tells_each_fate(log_format: int, wiber_cluster: Cluster) -> No
     assert sorted(runs) == ["due", "fails", "fails", "huge", "odd"]
 
 
-def test_further_jobs_declare_their_queue_and_an_id_is_stored_once(log_format: int, wiber_cluster: Cluster) -> None:
+def test_further_jobs_declare_their_queue_and_an_id_is_stored_once(wiber_cluster: Cluster) -> None:
     first, second, third = map(wiber.Queue, ["first", "second", "third"])
     second.enqueue("other", id="once")
 
@@ -293,7 +293,7 @@ def test_a_worker_warns_of_a_misread_schedule(wiber_cluster: Cluster, caplog: py
         wait_for("the warning", lambda: "the schedule q: the step of */90" in caplog.text)
 
 
-def test_tls_and_users_in_both_libraries(log_format: int, nodes: Nodes, start: Start) -> None:
+def test_tls_and_users_in_both_libraries(nodes: Nodes, start: Start) -> None:
     nodes.wiber("certs")
     hashes = [nodes.wiber("certs", "--user", name).split("password_hash: ")[1].split()[0].strip(",") for name in "abc"]
     with nodes.config.open("a") as config:
@@ -308,17 +308,21 @@ def test_tls_and_users_in_both_libraries(log_format: int, nodes: Nodes, start: S
     client = wiber.Client(nodes.addresses, tls=ca, user="a", password=files[0].read_text(), timeout=60)
     queue = wiber.Queue("jobs", client=client)
     queue.enqueue(id="later", delay=600)
-    client.publish("jobs", id="plain", delay=600)
+    for id in "plain", "from-python", "from-typescript":
+        client.publish("jobs", id=id, delay=600)
     with wiber.Client(nodes.addresses, tls=ca, user="b", password=files[1].read_text()) as colleague:
         theirs = wiber.Queue("jobs", client=colleague)
         assert theirs.job("plain").cancel()
-        if log_format == 4:
-            assert theirs.job("later").cancel()
-        else:
-            with pytest.raises(wiber.Denied):
-                theirs.job("later").cancel()
+        with pytest.raises(wiber.Denied):
+            theirs.job("later").cancel()
+    with wiber.Client(nodes.addresses, tls=ca, user="c", password=files[2].read_text()) as publisher:
+        assert wiber.Queue("jobs", client=publisher).job("from-python").cancel()
     right = {"WIBER_ADDR": nodes.addresses, "WIBER_TLS_CA": str(ca), "WIBER_USER": "b"}
     right["WIBER_PASSWORD_FILE"] = str(files[1])
+    only_publish = {**right, "WIBER_USER": "c", "WIBER_PASSWORD_FILE": str(files[2])}
+    code = f"""new (require("{SDK}/typescript/dist/index.js").Queue)("jobs").job("from-typescript").cancel()
+      .then((isCancelled) => console.log("cancelled", String(isCancelled)))"""
+    assert start("node", "-e", code, **only_publish).await_line("cancelled") == "true"
     other = Nodes(nodes.folder / "other", 1, nodes.ports[0])
     other.wiber("certs")
     other.end()
@@ -329,15 +333,8 @@ def test_tls_and_users_in_both_libraries(log_format: int, nodes: Nodes, start: S
         ]:
             assert start(*driver, "work", "1", **{**right, name: value}).await_end() == 1
         worker = start(*driver, "work", "1", **right)
-        if log_format == 4:
-            # This worker lacks the permission to store results.
-            with pytest.raises(wiber.ResultMissing, match="is done"):
-                queue.enqueue("sleep 0").result(60)
-        else:
-            producer = start(
-                *driver, "replace", "u", **{**right, "WIBER_USER": "c", "WIBER_PASSWORD_FILE": str(files[2])}
-            )
-            assert (producer.await_end(), producer.said("")) == (0, REPLACED)
+        producer = start(*driver, "replace", "u", **only_publish)
+        assert (producer.await_end(), producer.said("")) == (0, REPLACED)
         worker.process.terminate()
         assert worker.await_end() == 0
 

@@ -173,7 +173,7 @@ def test_a_thawed_node_does_not_carry_out_its_copy_of_a_call(nodes: Nodes, drive
     assert nodes.ask("PULL jobs workers")[-1] == "OK pulled 1"
 
 
-def test_errors_retry_and_special_ones_reject_and_defer(log_format: int, nodes: Nodes, drive: Drive) -> None:
+def test_errors_retry_and_special_ones_reject_and_defer(nodes: Nodes, drive: Drive) -> None:
     worker = drive("work", "1")
     for kind in "fail", "reject", "defer":
         enqueue(nodes, kind, f"{kind} 0")

@@ -358,23 +358,6 @@ def test_the_call_that_overfills_raises(queue: wiber.Queue, other: wiber.Queue, 
     assert result_of(queue, handle) == other.counts()["waiting"] > 100
 
 
-def test_an_older_cluster_refuses_a_step_before_it_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def handle(job: wiber.Job) -> int:
-        job.progress(0.5)
-        with pytest.raises(wiber.Refused, match="needs_upgrade"):
-            job.step("charge", lambda: 1 / 0)
-        return fill(job, wiber.Queue("parts"), [1])
-
-    monkeypatch.setenv("WIBER_MAX_LOG_FORMAT", "4")
-    node = Nodes(tmp_path, 1)
-    try:
-        node.start()
-        node.ask("PUB ready yes")
-        assert result_of(wiber.Queue("old", client=wiber.Client(node.addresses), max_deliveries=1), handle) == 999
-    finally:
-        node.end()
-
-
 @pytest.mark.parametrize("way", ["processes", "gevent"])
 def test_steps_work_in_the_command(new_queue: str, way: str, start: Start, tmp_path: Path) -> None:
     patch = "from gevent import monkey; monkey.patch_all()" if way == "gevent" else ""

@@ -6,6 +6,7 @@ import enum
 import json
 import sys
 import threading
+import traceback
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -191,7 +192,7 @@ def test_a_worker_is_idle_while_enqueues_are_captured(wiber_enqueued: testing.Ca
 
 
 def test_jobs_reach_their_tasks_and_dead_ones_their_hooks(
-    log_format: int, wiber_cluster: testing.Cluster, caplog: pytest.LogCaptureFixture
+    wiber_cluster: testing.Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:
     queue, dead, lasts = wiber.Queue("q", max_deliveries=2, backoff=[0]), [], []
 
@@ -331,26 +332,23 @@ def test_the_fixtures_reach_no_other_cluster(
     assert [job["state"] for job in shared_node.jobs(new_queue)["jobs"]] == ["waiting"]
 
 
-def test_an_operators_setting_stays_until_the_code_changes(log_format: int, nodes: Nodes) -> None:
+def test_an_operators_setting_stays_until_the_code_changes(nodes: Nodes) -> None:
     def after(limit: int, call: Callable[[wiber.Queue], object]) -> Any:
         with wiber.Client(nodes.addresses, timeout=PATIENCE) as client:
             call(wiber.Queue("q", client=client, max_deliveries=limit))
         return json.loads(nodes.ask("QUEUES --name q")[0].split(" ", 2)[2])[0]["max_deliveries"]
 
     nodes.start()
-    wait_for("the format", lambda: log_format == 4 or int(nodes.ask("FORMAT")[0].split()[2]) == log_format)
+    nodes.await_ready()
     assert after(3, wiber.Queue.counts) == after(3, wiber.Queue.enqueue) == 3
     nodes.ask("QUEUE q --max-deliveries 7")
     assert after(4, lambda queue: (queue.counts(), queue.jobs(), queue.lanes(), queue.pause())) == 7
-    assert after(3, wiber.Queue.enqueue) == (7 if log_format >= 5 else 3)
+    assert after(3, wiber.Queue.enqueue) == 7
     assert after(3, wiber.Queue.declare) == 3
     assert after(4, lambda queue: (queue.counts(), queue.enqueue())) == 4
 
 
-def test_a_batch_with_ids_declares_a_deleted_queue_again(
-    new_queue: str, shared_node: Nodes, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("wiber.connections.cluster._QUEUE_RECHECK_SECONDS", 600)
+def test_a_batch_with_ids_declares_a_deleted_queue_again(new_queue: str, shared_node: Nodes) -> None:
     queue = wiber.Queue(new_queue)
 
     def store(*ids: str) -> list[wiber.Published]:
@@ -379,3 +377,7 @@ def test_a_run_of_a_schedule_has_the_attempts_of_its_task(new_queue: str) -> Non
             with pytest.raises(wiber.JobFailed):
                 enqueue().result(PATIENCE)
     assert lasts == [False, True, False, False, True]
+
+
+def test_an_error_of_the_library_has_the_path_that_programs_import() -> None:
+    assert "".join(traceback.format_exception(wiber.Reject("no"))) == "wiber.Reject: no\n"

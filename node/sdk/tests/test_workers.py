@@ -14,7 +14,7 @@ import pytest
 import wiber
 from conftest import Program, Start
 from nodes import PATIENCE, Nodes, wait_for
-from wiber import threads
+from wiber.connections import threads
 from wiber.workers.turns import Turns
 
 APP = """

@@ -9,7 +9,7 @@ import sys as _sys
 if _sys.version_info < (3, 10):  # noqa: UP036
     raise ImportError(f"Wiber needs Python 3.10 or later, and {_sys.executable} is {_sys.version.split()[0]}.")
 
-from . import outbox, released
+from . import outbox
 from .forms.chat import (
     Amended,
     ChatMessage,
@@ -64,7 +64,6 @@ from .messages.chat import Chat
 from .messages.client import Client, Published, default_client
 from .messages.people import conversation, user_token
 from .messages.subscription import Subscription
-from .released import *
 from .workers.queues import Queue
 from .workers.runner import run
 from .workers.tasks import AsyncTask, Task, TaskCall, TaskOptions
@@ -146,4 +145,7 @@ __all__ = [
     "user_token",
 ]
 
-released.keep_old_paths()
+# Tracebacks and stored errors name an exception by the path that programs import.
+for _public in map(globals().get, __all__):
+    if isinstance(_public, type) and issubclass(_public, BaseException):
+        _public.__module__ = __name__

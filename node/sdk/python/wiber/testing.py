@@ -247,7 +247,9 @@ def _end_fields(end: Any) -> dict[str, Any]:
     if isinstance(end, JobCancelled | JobLost):
         return {"state": "lost" if isinstance(end, JobLost) else "cancelled"}
     if isinstance(end, BaseException):
-        return {"state": "dead", "error": f"{type(end).__name__}: {end}", "error_kind": type(end).__name__}
+        kind = type(end).__name__
+        error = f"{kind}: {end}"
+        return {"state": "dead", "error": error, "error_cause": error.partition("\n")[0], "error_kind": kind}
     sent = document_of(dump_by_class("the result of a child", end))
     return {
         "state": "done",

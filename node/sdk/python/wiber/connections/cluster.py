@@ -34,19 +34,7 @@ DENIED_SECONDS = 30
 #: It also ends when only another cluster has answered for so long. Until then, a restored cluster may be starting.
 _STRANDED_SECONDS = 300
 _READS = (b"READ ", b"FIND ", b"JOBS ", b"LANES ", b"QUEUES ", b"DELAYED ", b"SCHEDULES")
-#: A producer that sends jobs by `PUBLISH` checks so often that its queue still exists.
-_QUEUE_RECHECK_SECONDS = 0.1
 _MAX_REVOKED_NAMES = 1000
-#: Commands, and the number of their final lines.
-Request = tuple[bytes, int]
-
-
-def no_older_form() -> None:
-    return None
-
-
-def needs_upgrade(what: str) -> Refused:
-    return Refused(f"needs_upgrade: {what} needs log format 5; upgrade all nodes, and run `wiber switch-format`")
 
 
 def _members_in_refusal(error: Exception) -> list[str]:
@@ -63,8 +51,6 @@ class Cluster:
         self.timeout = timeout
         self.subscriptions: set[asyncio.Task[None]] = set()
         self.declarations, self.waits = Declarations(self), Waits(self)
-        #: Whether the cluster was before log format 5 when it was last asked.
-        self.is_older = False
         self._given, self._access = given, access
         #: The given addresses, and those of further members that have answered. `_next` is the one in use.
         self._addresses = list(given)
@@ -87,22 +73,6 @@ class Cluster:
         """
         return self._stranded is not None and self._stranded[1] - self._stranded[0] >= _STRANDED_SECONDS
 
-    async def has_records(self, asks_again: bool = False) -> bool:
-        """Returns whether the cluster keeps the details of each job.
-
-        A `False` can be a cached answer that is some seconds old. Set `asks_again` to confirm it with the
-        cluster.
-        """
-        link = await self.retry(self._shared_link)
-        try:
-            return link.has_records or (
-                asks_again and bool(await self.ask(b"FORMAT\n", reads=True, older=no_older_form))
-            )
-        except Refused as error:
-            if error.code != "needs_upgrade":
-                raise
-            return False
-
     async def ask(
         self,
         commands: bytes | Callable[[str], bytes],
@@ -114,7 +84,6 @@ class Cluster:
         final: Collection[str] = (),
         stores: bool = False,
         reads: bool = False,
-        older: Callable[[], Request | None] | None = None,
         fails_at: str | None = None,
     ) -> Answer:
         """Declares the queues in `needs`, then sends commands that are safe to repeat.
@@ -126,8 +95,6 @@ class Cluster:
         - `reads`: treats the commands as reads, so that a failure does not revoke the connection.
         - `cluster`: the commands are sent only to the cluster with this id.
         - `stores`: the commands add jobs to the needed queues, so a deleted queue is declared again.
-        - `older`: returns the equivalent request for a cluster before log format 5. If it returns `None`, the
-          request fails on that cluster.
         - `fails_at`: if a node's failure contains this text, raises `Unavailable` without a retry.
         """
         is_open, may_declare_again = False, stores
@@ -135,15 +102,15 @@ class Cluster:
 
         async def attempt() -> Answer:
             nonlocal is_open
-            link, is_sent = await self._link_for(needs, stores), False
+            link = await self._link_for(needs)
+            is_sent = False
             if cluster not in ("", link.cluster):
                 raise Unavailable("the cluster was replaced during this request")
             try:
-                request = await self._older_form(link, older) if older and not link.has_records else None
                 if self._lost_senders and not is_read:
                     await self.revoke_lost(link)
                 is_sent = True
-                return await link.ask(*request or (commands(link.cluster) if callable(commands) else commands, count))
+                return await link.ask(commands(link.cluster) if callable(commands) else commands, count)
             except NodeFailed as failure:
                 is_open |= is_sent and changes and failure.may_be_done
                 if is_sent and not is_read:
@@ -168,12 +135,11 @@ class Cluster:
                 else:
                     raise
 
-    async def _link_for(self, needs: Collection[bytes], stores: bool) -> Connection:
+    async def _link_for(self, needs: Collection[bytes]) -> Connection:
         """Declares the queues that a request needs, and returns the shared connection."""
-        trust = _QUEUE_RECHECK_SECONDS if stores and self.is_older else None
         try:
             for declaration in needs:
-                await self.declarations.ensure(declaration, trust)
+                await self.declarations.ensure(declaration)
         except OutcomeUnknown as error:
             raise Unavailable(f"cannot declare the queue: {error}") from None
         link = await self._shared_link()
@@ -181,38 +147,22 @@ class Cluster:
             raise NodeFailed("the cluster was replaced, or the queue was deleted")
         return link
 
-    async def _older_form(self, link: Connection, older: Callable[[], Request | None]) -> Request | None:
-        """Calls `older` to build the request for a cluster before log format 5.
-
-        If there is no such request, the call needs format 5. This method then asks the cluster for its format
-        again. It returns `None` if the cluster has been upgraded, and raises otherwise.
-        """
-        if not (request := older()):
-            await self._ask_format(link)
-            if not link.has_records:
-                raise needs_upgrade("this call, or one of its options,")
-        return request
-
-    async def _ask_format(self, link: Connection) -> None:
-        await link.ask_format()
-        self.is_older = not link.has_records
-
     def note_failure(self, connection: Connection, failure: NodeFailed) -> None:
         """If the failed change could still take effect, remembers the connection, so that `revoke_lost` makes the
         cluster refuse its commands.
         """
-        if failure.may_be_done and connection.name:
+        if failure.may_be_done:
             self._lost_senders.add(connection.name)
 
     async def revoke_lost(self, via: Connection) -> None:
         """Makes the cluster refuse all further commands from the lost connections.
 
-        If this fails, the caller must not send its change. A cluster before log format 5 revokes nothing.
+        If this fails, the caller must not send its change.
         """
         async with via.revocation_turn:
             while names := sorted(self._lost_senders)[:_MAX_REVOKED_NAMES]:
                 try:
-                    await via.ask_if_known(f"REVOKE {' '.join(names)}\n".encode())
+                    await via.ask(f"REVOKE {' '.join(names)}\n".encode())
                 except NodeFailed as failure:
                     # Raise a new failure that lacks the flag `may_be_done`, because the caller's own change was never
                     # sent.
@@ -236,8 +186,8 @@ class Cluster:
             if rest == 0:
                 await asyncio.sleep(min(0.5, 0.01 * 2 ** min(rounds, 6)) * random.uniform(0.5, 1))
 
-    async def open(self, asks_format: bool = False, seeks_leader: bool = True) -> Connection:
-        """Makes one attempt to open a connection that is not shared."""
+    async def open(self, is_shared: bool = False, seeks_leader: bool = True) -> Connection:
+        """Makes one attempt to open a connection."""
         if not self.id:
             await self._identify_cluster()
         address = self._next
@@ -250,10 +200,9 @@ class Cluster:
                     self._stranded = self._stranded[0] if self._stranded else threads.now(), threads.now()
                     raise NodeFailed(f"{address}: it is in the cluster {connection.cluster}, not in {self.id}")
                 self._members, self._stranded = connection.members, None
+                await connection.check_format()
                 if not (leader := await self._leader_to_switch_to(connection) if seeks_leader else None):
                     await connection.take_name()
-                    if asks_format:
-                        await self._ask_format(connection)
             except BaseException:
                 connection.close()
                 raise
@@ -269,8 +218,8 @@ class Cluster:
         if leader:
             connection.close()
             self._next = leader
-            return await self.open(asks_format, seeks_leader=False)
-        if not asks_format:
+            return await self.open(is_shared, seeks_leader=False)
+        if not is_shared:
             # Discover the cluster's members here. Normally the shared connection tracks them, but a client that only
             # subscribes has none.
             threads.spawn(self._add_member_addresses(connection.members))
@@ -283,8 +232,7 @@ class Cluster:
 
         The leader must be another node, must be among the configured addresses, and must not have just failed.
         """
-        answer = await connection.ask_if_known(b"LEADER\n") if len(self._given) > 1 else None
-        leader = answer.document if answer else None
+        leader = (await connection.ask(b"LEADER\n")).document if len(self._given) > 1 else None
         return leader if leader in self._given and leader != self._avoided else None
 
     async def open_for_waits(self) -> Connection:
@@ -311,7 +259,7 @@ class Cluster:
         return link.result() if link.done() else await asyncio.shield(link)
 
     async def _open_link(self) -> Connection:
-        link = await self.open(asks_format=True)
+        link = await self.open(is_shared=True)
         threads.spawn(self._follow_members(link))
         return link
 
@@ -324,11 +272,6 @@ class Cluster:
                 await self._add_member_addresses(link.members)
                 await asyncio.wait([link.closed], timeout=_REFRESH_SECONDS)
                 await link.ask_members()
-                try:
-                    if not link.has_records:
-                        await self._ask_format(link)
-                except NodeFailed as failure:
-                    log.debug("cannot ask for the log format: %s", failure)
                 if not self._has_majority:
                     await self._identify_cluster()
         except (NodeFailed, Refused) as error:

@@ -20,6 +20,8 @@ from .login import Streams, open_plain
 #: Silence is counted in ticks and not by the clock, so that a pause of this process is not blamed on the node.
 TICK = 0.25
 PATIENT_TICKS = 8
+#: The lowest log format that this library works with.
+_MIN_FORMAT = 8
 _BYTES_PER_TICK = 25_000
 _MAX_LINE_BYTES = 32 << 20
 _PUSHED = ("RECORD ", "LIVE ", "LAG ", "ENDED ", "JOBEND ", "SKIPPED ", "DELETED ")
@@ -70,13 +72,11 @@ class Connection:
     def __init__(self, address: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.address, self._writer = address, writer
         self.cluster = ""
-        #: The name by which the cluster can be made to refuse this connection's changes. Older nodes take none.
+        #: The name by which the cluster can be made to refuse this connection's changes.
         self.name = ""
         #: The turn of the call that revokes the lost connections for all calls that wait here.
         self.revocation_turn = asyncio.Lock()
         self.members: list[str] = []
-        #: Whether the cluster keeps the details of each job, as it does from log format 5 on. `ask_format` sets it.
-        self.has_records = False
         #: Takes the lines of a subscription or a membership. Nothing is read while it waits.
         self.on_push: Callable[[str], Awaitable[None]] | None = None
         self.closes_when_silent = True
@@ -136,22 +136,23 @@ class Connection:
         raise NodeFailed(f"{self.address}: the answer is not that of a node; is this the client port?")
 
     async def take_name(self) -> None:
-        name = os.urandom(8).hex()
-        if await self.ask_if_known(f"CONNECTION {name}\n".encode()):
-            self.name = name
+        self.name = os.urandom(8).hex()
+        await self.ask(f"CONNECTION {self.name}\n".encode())
 
-    async def ask_format(self) -> None:
-        answer = await self.ask_if_known(b"FORMAT\n")
-        self.has_records = answer is not None and int(answer.words[2]) >= 5
-
-    async def ask_if_known(self, command: bytes) -> Answer | None:
-        """Returns `None` if the node is too old for the command."""
+    async def check_format(self) -> None:
+        """Raises `NodeFailed` if the cluster's log format is too low. The request is then tried again, because a
+        cluster that is just being founded can report a low format for a moment.
+        """
         try:
-            return await self.ask(command)
+            found = (await self.ask(b"FORMAT\n")).words[2]
+            if int(found) >= _MIN_FORMAT:
+                return
         except Refused as error:
             if error.code != "unknown":
                 raise
-            return None
+            found = "4 or older"
+        problem = f"the cluster has log format {found}, but this program needs format {_MIN_FORMAT}"
+        raise NodeFailed(f"{self.address}: {problem}: upgrade the nodes")
 
     async def ask_members(self) -> None:
         _, _, self.cluster, *members = (await self.ask(b"NODES\n")).words

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 
-from ..forms.errors import Denied
-from ..forms.message import line
 from . import threads
 
 if TYPE_CHECKING:
@@ -20,9 +17,8 @@ log = logging.getLogger("wiber")
 
 @dataclass
 class _Declared:
-    #: The declaration or the check that is under way. All requests that need the queue share it.
+    #: The declaration that is under way. All requests that need the queue share it.
     pending: asyncio.Task[None] | None = None
-    checked: float = -math.inf
 
 
 def _queue_of(declaration: bytes) -> str:
@@ -47,27 +43,21 @@ class Declarations:
     def has(self, declaration: bytes) -> bool:
         return declaration in self._known
 
-    async def ensure(self, declaration: bytes, trust: float | None = None) -> None:
-        """Declares a queue, unless it is declared already.
+    async def ensure(self, declaration: bytes) -> None:
+        """Declares a queue, unless it is declared already."""
 
-        If the last check is more than `trust` seconds old, checks that the queue still exists. Otherwise a
-        `PUBLISH` to a deleted queue would create a plain topic, which never deletes done jobs.
-        """
-        known = self._known.get(declaration)
-        declared = self._known[declaration] = known or _Declared()
-
-        async def work() -> None:
+        async def work(declared: _Declared) -> None:
             try:
-                await (self._check(declaration, known) if known else self._send(declaration))
+                await self._send(declaration)
             except BaseException:
-                if not known:
-                    self.forget(declaration)
+                self.forget(declaration)
                 raise
             finally:
                 declared.pending = None
 
-        if not (known and (known.pending or trust is None or threads.now() - known.checked < trust)):
-            declared.pending = threads.shared(work())
+        if not (declared := self._known.get(declaration)):
+            declared = self._known[declaration] = _Declared()
+            declared.pending = threads.shared(work(declared))
         if declared.pending:
             await asyncio.shield(declared.pending)
 
@@ -89,30 +79,11 @@ class Declarations:
         self._known.clear()
 
     async def _send(self, declaration: bytes) -> None:
-        cluster, queue = self._cluster, _queue_of(declaration)
-        settings, _, who = declaration.rstrip().partition(b" --by ")
-        if await cluster.has_records():
-            command = declaration if who else by(declaration, "use")
-        elif who == b"reader" and (await cluster.ask(line("QUEUES", name=queue))).document:
-            return
-        else:
-            command = settings + b"\n"
-        answer = (await cluster.ask(command, changes=True)).document
+        is_use = b" --by " not in declaration
+        command = by(declaration, "use") if is_use else declaration
+        answer = (await self._cluster.ask(command, changes=True)).document
         if notice := answer.get("notice"):
             log.warning("%s", notice)
-        for of in () if who else answer.get("differs", ()):
+        for of in answer.get("differs", ()) if is_use else ():
             text = "the queue %s keeps an operator's %s of %s; declare() applies the code's %s"
-            log.info(text, queue, of["setting"], of["now"], of["code"])
-
-    async def _check(self, declaration: bytes, declared: _Declared) -> None:
-        queue = _queue_of(declaration)
-        listed = await self._cluster.ask(line("QUEUES", name=queue))
-        try:
-            if not listed.document:
-                await self._send(declaration)
-            declared.checked = threads.now()
-        except Denied as error:
-            # Only warn, because the queue might still exist: `QUEUES` omits a queue if the user's only right on it is
-            # to publish.
-            log.warning("the queue %s was deleted or changed, and cannot be declared: %s", queue, error)
-            declared.checked = math.inf
+            log.info(text, _queue_of(declaration), of["setting"], of["now"], of["code"])

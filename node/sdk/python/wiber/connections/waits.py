@@ -43,10 +43,6 @@ class _Wait:
             self.outcome.set_result(outcome)
 
 
-def timed_out(job: JobRef, known: str) -> TimedOut:
-    return TimedOut(f"the job {job.id} of {job.queue} has no result yet: {known}")
-
-
 class Waits:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster, self._tags = cluster, itertools.count(1)
@@ -76,7 +72,7 @@ class Waits:
             if self._pending.pop(tag, None) and self._connection:
                 self._connection.send(b"UNWAIT %d\n" % tag)
         if outcome is None:
-            raise timed_out(job, await self._progress(job))
+            raise TimedOut(f"the job {job.id} of {job.queue} has no result yet: {await self._progress(job)}")
         if isinstance(outcome, Exception):
             raise outcome
         return outcome

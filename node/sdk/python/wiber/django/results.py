@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterable, Mapping
 from datetime import datetime
@@ -110,7 +111,9 @@ def _errors_of(record: Mapping[str, Any]) -> list[base.TaskError]:
     for attempt in record.get("attempts", []):
         outcome, kind = attempt.get("outcome"), attempt.get("error_kind") or ""
         if outcome in ("failed", "rejected", "other_children"):
-            errors.append((kind if "." in kind else "wiber.JobFailed", attempt["error"] or outcome))
+            # A stored attempt can name one of the library's own errors by the path `wiber.errors`.
+            path = re.sub(r"^wiber\.errors\.", "wiber.", kind) if "." in kind else "wiber.JobFailed"
+            errors.append((path, attempt["error"] or outcome))
         elif outcome in ("timed_out", "worker_lost"):
             errors.append(("wiber.JobCrashed", f"the worker {attempt['worker']} has not answered: {outcome}"))
     if (state := record.get("state")) in _ENDS:

@@ -258,8 +258,8 @@ def participant_of(row: dict[str, Any]) -> Participant:
 def conversation_of(row: dict[str, Any]) -> Conversation:
     is_room, last = row.get("room", False), row.get("last")
     if last:
-        released = LastMessage(last["offset"], last["sender"], last["text"], _time_of(last["at_ms"]))
-        last = _extended(released, data=data_of(last), edited=_edited_of(last))
+        plain = LastMessage(last["offset"], last["sender"], last["text"], _time_of(last["at_ms"]))
+        last = _extended(plain, data=data_of(last), edited=_edited_of(last))
     conversation = Conversation(
         topic=row["topic"],
         is_room=is_room,
@@ -279,7 +279,7 @@ def conversation_of(row: dict[str, Any]) -> Conversation:
 def message_of(record: Record) -> ChatMessage:
     sender, data = sender_and_data(record)
     quiet, target = "wiber-quiet" in record.headers, record.headers.get("wiber-deleted", "")
-    # Before 0.5.0, any message could have this header. Only a notice also has such an id.
+    # An ordinary stored message can have this header, too. Only a notice also has such an id.
     deletes = int(target) if target.isdecimal() and _NOTICE_ID.fullmatch(record.id) else None
     message = ChatMessage(record.topic, record.offset, record.id, sender, data, quiet, deletes, record.time)
     for event in "edited", "reacted":
@@ -314,6 +314,6 @@ def _edited_of(fields: dict[str, Any]) -> datetime | None:
 
 
 def _extended(value: T, **later: object) -> T:
-    """Adds values for the properties of a released class. New fields would break programs that construct or compare it."""
+    """Adds values for the properties of a class. Programs construct and compare the class without them."""
     vars(value).update({f"_{name}": of for name, of in later.items()})
     return value

@@ -213,7 +213,7 @@ def of_fields(kind: Any, fields: Codec, names: Sequence[str], later: Sequence[st
             return built(kind, construct, values)
         # Warn only if converting again changes the values. A conversion such as `lower()` is harmless to repeat.
         if not (has_kept or trial(fields_of(value, values))[1]):
-            cause = "data that a Python library before 0.4.0 has made of such an object is converted twice"
+            cause = "data that was made of such an object and lacks its details is converted twice"
             warn_once(f"{kind.__name__} converts its fields when it is made; {cause}")
         return value
 

@@ -1,9 +1,9 @@
 """Code that all codecs share: errors, notes, and the check that a value survives the round trip.
 
 *Notes* are the details of a value that JSON cannot express, such as which fields of a model are unset. They are
-sent separately, and older readers ignore them. They cannot go into the JSON, because other languages read that
-JSON, and a parent job identifies its child jobs by their JSON. Notes that are too long for their header or content
-type follow the JSON as a trailer of white space.
+sent separately. They cannot go into the JSON, because other languages read that JSON, and a parent job identifies
+its child jobs by their JSON. Notes that are too long for their header or content type follow the JSON as a trailer
+of white space.
 """
 
 from __future__ import annotations
@@ -269,7 +269,7 @@ def dump_noted(what: str, codec: Codec, value: Any, notes: Notes, room: int) -> 
     decoding these would not give back the same value.
 
     The trailer is empty if the notes fit into `room`. Otherwise it has all notes, and the packed notes have only
-    those about the whole value, for readers that ignore the trailer.
+    those about the whole value, which must arrive even if the trailer is dropped.
     """
     sent = notes.run(codec.dump, value)
     if notes.is_doubtful and (change := _change_when_read(codec, value, sent, notes)):
@@ -278,9 +278,6 @@ def dump_noted(what: str, codec: Codec, value: Any, notes: Notes, room: int) -> 
         return sent, packed, b""
     of_whole = {key: fact for key, fact in notes.found.items() if ":" not in key}
     short = Notes({key: fact for key, fact in of_whole.items() if len(Notes({key: fact}).packed()) <= room // 2})
-    if change := _change_when_read(codec, value, sent, short):
-        cause = f"in {what}, the details do not fit into a header, and a Python library before 0.5.0 ignores them"
-        warn_once(f"{cause}: there, {change}; upgrade any such library that reads this value")
     return sent, short.packed(), trailer_of(notes.found)
 
 

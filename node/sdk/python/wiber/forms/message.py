@@ -278,7 +278,7 @@ def needs_of(messages: Iterable[Message]) -> set[bytes]:
 
 
 def terms_of(options: JobOptions) -> bytes:
-    """Returns the options of `ENQUEUE` that need log format 5."""
+    """Returns the options that `ENQUEUE` has and `PUBLISH` lacks."""
     unique, on_duplicate = escaped(options.get("unique"), "a unique name"), options.get("on_duplicate")
     max_delay, priority, limit = ms(options.get("max_delay")), options.get("priority"), options.get("max_deliveries")
     if isinstance(options.get("unique"), bool):
@@ -318,7 +318,7 @@ class Message:
         self.headers = {TYPE: kind, **tracing.headers(), **(options.get("headers") or {})}
         #: The command that declares the message's queue, if it is a job.
         self.declaration: bytes | None = None
-        #: The options of a job that need log format 5.
+        #: The options that only a job has.
         self.terms = b""
         #: The options as they were given, for `wiber.testing`.
         self._given: Mapping[str, Any] = options
@@ -353,14 +353,13 @@ class Message:
             return self
         return self._in_form(fitted(self.body, room, f"a job of {self.topic}"))
 
-    def encode(self, id: str | None, is_published: bool = False, is_sole: bool = False) -> bytes:
+    def encode(self, id: str | None, is_sole: bool = False) -> bytes:
         """Returns the command that stores the message: `ENQUEUE` for a job, otherwise `PUBLISH`.
 
-        `is_published` forces `PUBLISH` for a job too. With `is_sole`, a duplicate job makes the cluster refuse
-        the whole batch.
+        With `is_sole`, a duplicate job makes the cluster refuse the whole batch.
         """
         words = f"{self.topic} {len(self.body)}{f' --id {id}' if id else ''} ".encode() + self._options
-        if is_published or not self.declaration:
+        if not self.declaration:
             return b"PUBLISH %b\n%b\n" % (words, self.body)
         keeping = b"" if RESULT_TTL in self.headers else b" --keep-result 0"
         return b"ENQUEUE %b%b%b\n%b\n" % (words, b" --sole" if is_sole else self.terms, keeping, self.body)
@@ -368,11 +367,7 @@ class Message:
 
 @validating
 def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data: Any, options: JobOptions) -> Message:
-    """Returns the message of a job.
-
-    The headers do not depend on the log format. So the cluster recognises a resent message as a duplicate even
-    if the format was switched in between.
-    """
+    """Returns the message of a job."""
     refuse_others(options, JobOptions.__optional_keys__, "a job")
     rest: dict[str, Any] = {name: value for name, value in options.items() if name in Options.__optional_keys__}
     rest["headers"] = {**({RESULT_TTL: str(keep_result_ms)} if keep_result_ms else {}), **(rest.get("headers") or {})}

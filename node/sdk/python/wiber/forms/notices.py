@@ -22,15 +22,6 @@ def is_overridden(method: object) -> bool:
     return not str(getattr(method, "__globals__", {}).get("__name__")).startswith(f"{LIBRARY}.")
 
 
-def warn_of_results(topic: str) -> None:
-    """Warns a program that reads a whole `results.<queue>` topic. Version 0.2.0 stored all results of a queue
-    there.
-    """
-    if str(topic).startswith("results."):
-        advice = "await each result by its job's id, or let the handler publish it to another topic"
-        warn_once(f"if {topic} belongs to a queue, it lacks the results of its jobs from log format 5 on; {advice}")
-
-
 def change_in(value: Any) -> str | None:
     """Describes the first part of `value` that changes type in a JSON round trip. `value` must not contain a cycle."""
     pending = [value]

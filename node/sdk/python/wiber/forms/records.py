@@ -163,8 +163,8 @@ class JobRef:
         """Returns the command arguments that identify the job: its queue and id, plus `--serial` if the job belongs
         to `cluster`.
         """
-        # A job handle from before log format 5 has an offset but no serial number. For a job without a delay, the
-        # serial number is twice the offset.
+        # The answer to `ENQUEUE --sole` has an offset but no serial number. For a job without a delay, the serial
+        # number is twice the offset.
         serial = self.serial or (self.offset and 2 * self.offset)
         return f"{self.queue} {before_id}{self.id}" + (
             f" --serial {serial}" if serial and cluster == self.cluster else ""

@@ -1,14 +1,14 @@
 """Appends notes to a JSON text, if they are too long for a header or a content type.
 
 The *trailer* is white space: a space for each 0 bit, and a tab for each 1 bit. JSON allows white space after a
-value, so other languages and older versions of this library still read the same data.
+value, so other languages still read the same data.
 
 The trailer is a part of the data, by which the cluster recognises a repeated job or child. So every machine must write
 the same bits. That rules out zlib, whose output differs between its implementations.
 
-One call can therefore have several *forms*: 0.4.0 wrote no trailer, and 0.5.0 wrote only *keyed* ones. A keyed trailer
-repeats the keys of the JSON at several times their size. If that makes it long, this version writes a *numbered*
-trailer, which names each member of an object by its position.
+A stored call has one of three *forms*: no trailer, a *keyed* one, or a *numbered* one. A keyed trailer repeats the keys
+of the JSON at several times their size. If that makes it long, the library writes a numbered trailer, which names each
+member of an object by its position.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def _bits(raw: bytes) -> str:
     return f"{int.from_bytes(raw, 'big'):0{8 * len(raw)}b}"
 
 
-#: Each trailer begins with one of these, which tells it from other white space. 0.5.0 knows only the first.
+#: Each trailer begins with one of these, which tells it from other white space.
 _KEYED = _bits(b"wiber").encode().translate(_TO_SPACE)
 _NUMBERED = _bits(b"wibe#").encode().translate(_TO_SPACE)
 
@@ -129,11 +129,9 @@ def with_trailer(json_text: bytes, keyed_trailer: bytes) -> bytes:
         return json_text + keyed_trailer
     notes = notes_in(_raw(keyed_trailer.removeprefix(_KEYED)))
     numbered = trailer_of(_renamed(notes, dict(_paths(json.loads(json_text)))))
-    # Prefer the keyed trailer, because 0.5.0 reads it.
+    # This threshold must not change, or a repeated call would differ from the stored one.
     if len(keyed_trailer) <= 2 * len(numbered):
         return json_text + keyed_trailer
-    cause = "the details of a large dict do not fit into a header, and a Python library before 0.6.0 ignores them"
-    warn_once(f"{cause}; upgrade any such library that reads this value")
     return json_text + _NUMBERED + numbered.removeprefix(_KEYED)
 
 
@@ -159,7 +157,7 @@ def warn_of_dropped_trailer(what: str) -> None:
 
 
 def other_forms(body: bytes) -> list[bytes]:
-    """Returns the other bodies that a release has written for the same value. The one without a trailer is last."""
+    """Returns the other bodies in which the same value can be stored. The one without a trailer is last."""
     json_text, trailer = _split(body)
     if trailer.startswith(_NUMBERED):
         return [json_text + trailer_of(_keyed_notes(json_text, trailer)), json_text]

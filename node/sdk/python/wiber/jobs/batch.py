@@ -15,9 +15,8 @@ _MIB = 1 << 20
 
 
 class Limits(NamedTuple):
-    """The limits of a cluster. An older node does not report them, so the highest possible values are assumed."""
+    """The limits of a cluster. Until a node has reported them, the highest possible values are assumed."""
 
-    messages: int = MAX_BATCH
     message_bytes: int = 8 * _MIB
 
     def admit(self, message: Message, what: str) -> Message:
@@ -47,8 +46,8 @@ class Batch:
     def add(self, *messages: Message) -> None:
         """Adds all of the messages, or none."""
         added = [self._limits.admit(message, f"a message to {message.topic}") for message in messages]
-        if len(self.messages) + len(messages) > self._limits.messages:
-            raise self._full(f"{self._limits.messages} messages")
+        if len(self.messages) + len(messages) > MAX_BATCH:
+            raise self._full(f"{MAX_BATCH} messages")
         if sum(map(_content_bytes, added)) > self._room:
             added = [message._fitted(0) for message in added]
         self.reserve(sum(map(_content_bytes, added)))

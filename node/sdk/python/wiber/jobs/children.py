@@ -68,12 +68,9 @@ class Child(Generic[T_co]):
         cause.
         """
         if self.state == "dead":
-            # An old node reports no `error_cause`, so the cause must be found among the lines of `error`. If there is
-            # no `error` either, use a general text.
-            lines = (self.error or "it has crashed, or was retried or purged").strip().split("\n")
-            named = [text for text in lines if text.split(":")[0].rpartition(".")[2] == self.error_kind]
-            return {**self._fields, "error": self._fields.get("error_cause") or (named or lines)[-1]}
-        advice = "from log format 6 on, a retry of the parent runs this child again"
+            cause = self._fields.get("error_cause") or "it has crashed, or was retried or purged"
+            return {**self._fields, "error": cause}
+        advice = "a retry of the parent runs this child again"
         return {**self._fields, "result_missing": self.result_missing and f"{self.result_missing}; {advice}"}
 
     def __repr__(self) -> str:

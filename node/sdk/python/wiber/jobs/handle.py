@@ -5,16 +5,13 @@ the job.
 from __future__ import annotations
 
 import asyncio
-import copy
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic
 from urllib.parse import quote
 
-from ..connections import threads
-from ..connections.cluster import no_older_form
 from ..connections.threads import blocking, on_loop
 from ..forms.errors import Denied, Refused, ResultMissing, Seconds, seconds
-from ..forms.message import JSON_TYPE, escaped, label, line
+from ..forms.message import JSON_TYPE, escaped, label, line, new_id
 from ..forms.notices import warn_once
 from ..forms.records import (
     JobFields,
@@ -28,7 +25,6 @@ from ..forms.records import (
     step_of,
 )
 from ..forms.trailer import fitted, other_forms
-from ..messages import compat
 from ..messages.client import Client
 from .children import Children
 from .step_values import dump_by_class
@@ -87,8 +83,7 @@ class JobHandle(Generic[T_co]):
 
         A sleeping job counts as "retrying" here. The details from `get` say "sleeping".
         """
-        cluster = self._client._cluster
-        job = await (self._ask("") if await cluster.has_records() else compat.look(cluster, self._job))
+        job = await self._ask("")
         return "retrying" if job.get("state") == "sleeping" else job.get("state")
 
     state = blocking(astate)
@@ -114,29 +109,15 @@ class JobHandle(Generic[T_co]):
     @on_loop
     async def _result(self, timeout: Seconds | None, ahead: bool) -> tuple[Any, str | None]:
         self._check_stored()
-        cluster, until = self._client._cluster, None if timeout is None else threads.now() + seconds(timeout)
+        limit = None if timeout is None else seconds(timeout)
         ahead = ahead or (self._is_in_outbox and self._job.serial is None)
-
-        def left() -> float | None:
-            return until and max(until - threads.now(), 0)
-
-        while True:
-            try:
-                if not cluster.is_older:
-                    return self._outcome(await cluster.waits.ended(self._job, ahead, left()))
-            except Refused as error:
-                if error.code not in ("unknown", "needs_upgrade"):
-                    raise
-            if (job := await compat.poll(cluster, self._job, ahead, left())) is not None:
-                return self._outcome(job)
+        return self._outcome(await self._client._cluster.waits.ended(self._job, ahead, limit))
 
     @on_loop
     async def aretry(self) -> bool:
         """Starts a delayed or retrying job immediately, or runs a dead job again. Returns whether the job was
         affected.
         """
-        if not await self._client._cluster.has_records(asks_again=True):
-            return await compat.retry(self._client._cluster, self._job)
         return bool((await self._ask(" --retry")).get("count"))
 
     retry = blocking(aretry)
@@ -150,20 +131,35 @@ class JobHandle(Generic[T_co]):
         """
         if kill:
             return (await self._ask(" --cancel --kill")).get("state") == "cancelled"
-        if not await self._client._cluster.has_records(asks_again=True):
-            return await compat.cancel(self._client._cluster, self._job)
         try:
             steered = await self._ask(" --cancel")
         except Denied as error:
-            # The user lacks the right to cancel jobs. Try the older commands: they can cancel a plain delayed message
-            # with only the `publish` and `subscribe` rights.
+            # The user may not cancel this job. But the right `publish` is enough to cancel a plain delayed message.
             try:
-                return await compat.cancel(self._client._cluster, copy.copy(self._job))
+                if await self._cancel_delayed_message():
+                    return True
+                state = (await self._ask("")).get("state")
             except Denied:
                 raise error from None
+            if state not in (None, "done", "lost", "cancelled"):
+                raise
+            return state == "cancelled"
         return bool(steered.get("count")) or steered.get("state") == "cancelled"
 
     cancel = blocking(acancel)
+
+    async def _cancel_delayed_message(self) -> bool:
+        cluster = self._client._cluster
+        if self._job.offset is not None and self._job.cluster == cluster.id:
+            # A job with an offset is not delayed, so a delayed message with its id is another job.
+            return False
+        try:
+            await cluster.ask(line("CANCEL", self.queue, self.id, id=new_id()), changes=True, final=["not_delayed"])
+        except Refused as error:
+            if error.code != "not_delayed":
+                raise
+            return False
+        return True
 
     async def asignal(self, name: str, data: Any = None) -> None:
         """Sends a signal that ends the job's `wait` of this name. The wait need not have begun yet. `data` is JSON,
@@ -183,7 +179,7 @@ class JobHandle(Generic[T_co]):
         except Refused as error:
             if not (is_json and _OTHER_SIGNAL in str(error)):
                 raise
-            # An earlier release may have sent this signal in another form.
+            # The same signal may be stored in another form.
             for form in other_forms(body):
                 try:
                     if len(form) <= _MAX_SIGNAL_BYTES:
@@ -237,7 +233,7 @@ class JobHandle(Generic[T_co]):
     async def _document(self, command: Callable[[str], bytes], changes: bool) -> Any:
         self._check_stored()
         try:
-            answer = await self._client._cluster.ask(command, changes=changes, reads=not changes, older=no_older_form)
+            answer = await self._client._cluster.ask(command, changes=changes, reads=not changes)
         except Refused as error:
             if error.code != "no_group":
                 raise

@@ -209,16 +209,14 @@ class Producer(Steering):
                     [self._handle(client, job) for job in await store(client._cluster, piece, False)]
                 )
             except WiberError as error:
-                has_duplicate = isinstance(error, Refused) and (
-                    error.code == "already_stored" or may_be_repeat(piece, error)
-                )
+                has_duplicate = isinstance(error, Refused) and may_be_repeat(piece, error)
                 if not (has_duplicate and len(piece) > 1):
                     if isinstance(error, Refused) and (error.index is not None or len(piece) == 1):
                         error.index = len(enqueued) + (error.index or 0)
                     error.enqueued = enqueued
                     raise
             # Send each half separately, to isolate the duplicate. The cluster refuses a whole batch for one duplicate
-            # before log format 5, or if an earlier release wrote that job in another form.
+            # that is stored in another form.
             await add(piece[: len(piece) // 2])
             await add(piece[len(piece) // 2 :])
 

@@ -5,11 +5,10 @@ from __future__ import annotations
 import secrets
 from typing import Any, Literal, TypedDict
 
-from ..connections.cluster import Cluster, log, no_older_form
+from ..connections.cluster import Cluster, log
 from ..forms.errors import Refused, Seconds
 from ..forms.message import TYPE, encoded, escaped, header_options, label, line, ms, settings, word
 from ..forms.records import State
-from ..messages import compat
 from ..messages.store import Stored
 
 
@@ -66,7 +65,7 @@ class Schedules:
         """Creates or replaces a schedule. `declared` is true if the schedule comes from a worker's code."""
         if isinstance(data, bytes | bytearray | memoryview):
             raise TypeError("the data of a schedule is text or JSON")
-        cluster, (kind, body) = self._cluster, encoded(data, f"the data of the schedule {name}")
+        kind, body = encoded(data, f"the data of the schedule {name}")
         job_name = escaped(label(job_name, "the name of a job"), "a name")
         command = line(
             "SCHEDULE",
@@ -76,39 +75,33 @@ class Schedules:
             key=escaped(key, "a key"),
             text=escaped(body.decode() or None, "the data"),
             **settings(zone=zone, every=ms(every), overlap=overlap),
-            **(
-                {"queue": self._queue, "job_name": job_name, "declared": declared}
-                if await cluster.has_records(asks_again=True)
-                else await compat.schedule_target(cluster, self._queue, name, job_name)
-            ),
+            queue=self._queue,
+            job_name=job_name,
+            declared=declared,
         )
-        answer = await cluster.ask(command, changes=True, needs=[self._declaration], stores=True)
+        answer = await self._cluster.ask(command, changes=True, needs=[self._declaration], stores=True)
         if warning := answer.document.get("warning"):
             log.warning("the schedule %s: %s", name, warning)
 
     async def delete(self, name: str) -> None:
-        cluster, name, final = self._cluster, _check_name(name), ["no_schedule", "no_group"]
-        has_records = await cluster.has_records(asks_again=True)
+        command = line("SCHEDULE", _check_name(name), queue=self._queue, delete=True)
+        final = ["no_schedule", "no_group"]
         try:
-            if has_records or await compat.schedule_owner(cluster, name) == self._queue:
-                command = line("SCHEDULE", name, queue=has_records and self._queue, delete=True)
-                await cluster.ask(command, changes=True, final=final)
-                return
+            await self._cluster.ask(command, changes=True, final=final)
         except Refused as error:
             if error.code not in final:
                 raise
-        if (owner := await compat.schedule_owner(cluster, name)) and owner != self._queue:
-            log.warning("%s has no schedule %s, and that of %s stays; unschedule it there", self._queue, name, owner)
 
     async def list(self) -> list[Schedule]:
-        has_records, found, after = await self._cluster.has_records(asks_again=True), [], None
+        found: list[Schedule] = []
+        after = None
         try:
             while True:
-                command = line("SCHEDULES", queue=has_records and self._queue, after=after)
+                command = line("SCHEDULES", queue=self._queue, after=after)
                 page = (await self._cluster.ask(command)).document
                 found += page["schedules"]
                 if (after := page["next_after"]) is None:
-                    return found if has_records else compat.schedules_of(self._queue, found)
+                    return found
         except Refused as error:
             if error.code != "no_group":
                 raise
@@ -116,7 +109,7 @@ class Schedules:
 
     async def steer(self, name: str, **options: object) -> Any:
         command = line("SCHEDULE", _check_name(name), queue=self._queue, **options)
-        return (await self._cluster.ask(command, changes=True, older=no_older_form)).document
+        return (await self._cluster.ask(command, changes=True)).document
 
     async def run(self, name: str) -> Stored:
         """Enqueues a run of the schedule now. A random token ensures that a retried request makes only one run."""

@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Any, Literal, overload
 
-from ..connections.cluster import no_older_form
 from ..connections.declarations import by
 from ..connections.threads import blocking, on_loop
 from ..forms.errors import Refused, Seconds
 from ..forms.message import GROUP, escaped, line, required, settings
 from ..forms.notices import with_unit
 from ..forms.records import JobFilter, JobSummary, State, Status, Steered, filter_options, summary_of
-from ..messages import compat
 from ..messages.client import Client, default_client
 from ..messages.store import Stored
 from .handle import JobHandle
@@ -97,10 +95,7 @@ class Steering:
             return list((await self._ask("JOBS", **settings(state=state, after=after, limit=limit)))["jobs"])
         if after != 0:
             raise ValueError("a delayed job has no offset to list after; raise the limit instead")
-        if await self.client._cluster.has_records():
-            found = await self.asearch(state=state, limit=limit)
-        else:
-            found = await compat.delayed(self.client._cluster, self.name, int(limit))
+        found = await self.asearch(state=state, limit=limit)
         rest = {"offset": None, "state": state, "attempt": 0, "error": None, "worker": None}
         return [{"id": job["id"], "key": job["key"], **rest} for job in found]
 
@@ -151,7 +146,7 @@ class Steering:
         try:
             while position or not id:
                 command = line("SEARCH", self.name, **options, next=position)
-                answer = await cluster.ask(command, changes=changes, reads=not changes, older=no_older_form, cluster=id)
+                answer = await cluster.ask(command, changes=changes, reads=not changes, cluster=id)
                 step = answer.document
                 position, id = step.get("next"), cluster.id
                 yield step

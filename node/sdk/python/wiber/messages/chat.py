@@ -180,14 +180,14 @@ class Chat:
     @on_loop
     async def aconversations(self, person: str, *, after: str | None = None, limit: int = 20) -> Page[Conversation]:
         """Returns up to 200 of a person's conversations and rooms. The one with the newest message comes first."""
-        return await self._list_with_rooms(person, after=cursor(after), limit=whole(limit))
+        return await self._list(person, after=cursor(after), limit=whole(limit), rooms=True)
 
     conversations = blocking(aconversations)
 
     @on_loop
     async def aconversation(self, topic: str, person: str) -> Conversation | None:
         """Returns one row of a person's list, or `None` if the list lacks `topic`."""
-        return next(iter((await self._list_with_rooms(person, topic=one_topic(topic))).items), None)
+        return next(iter((await self._list(person, topic=one_topic(topic), rooms=True)).items), None)
 
     conversation = blocking(aconversation)
 
@@ -455,13 +455,7 @@ class Chat:
     async def _erase_rows(self, command: bytes) -> dict[str, int]:
         counts = {"rooms": 0, "blocks": 0, "messages": 0}
         while True:
-            try:
-                step = (await self._change(command)).document
-            except Refused as error:
-                # A cluster before log format 7 has no rooms or blocks.
-                if error.code in ("unknown", "needs_upgrade"):
-                    return counts
-                raise
+            step = (await self._change(command)).document
             counts = {name: count + step[name] for name, count in counts.items()}
             if not step["more"]:
                 return counts
@@ -489,15 +483,6 @@ class Chat:
         if protected:
             raise Refused(f"delete_denied: {min(protected)} is protected against deletion; allow that, and erase again")
         return len(deleted)
-
-    async def _list_with_rooms(self, person: str, **options: object) -> Page[Conversation]:
-        try:
-            return await self._list(person, **options, rooms=True)
-        except Refused as error:
-            if error.code != "usage":
-                raise
-        # A node of 0.4.0 does not know `--rooms`. Any other mistake is refused again.
-        return await self._list(person, **options)
 
     async def _list(self, person: str, **options: object) -> Page[Conversation]:
         page = (await self._read(line("CONVERSATIONS", person_word(person), **options))).document

@@ -19,7 +19,6 @@ from ..connections.threads import blocking, on_loop
 from ..forms import tracing
 from ..forms.errors import Seconds, seconds
 from ..forms.message import Message, Options, Record, escaped, line, one_topic, required, word
-from ..forms.notices import warn_of_results, warn_once
 from .store import store
 from .subscription import Subscription
 
@@ -40,13 +39,6 @@ class Published:
     offset: int | None
     #: Set for a job that `Client.batch` has left out. The id is then that of the job that was kept.
     duplicate: bool = False
-
-    if not TYPE_CHECKING:
-
-        def __getattribute__(self, name):
-            if name == "__dataclass_fields__":
-                warn_once("since 0.3.0, asdict and astuple of Published include `duplicate`; read its fields by name")
-            return super().__getattribute__(name)
 
 
 def _addresses(given: str | Sequence[str]) -> list[str]:
@@ -146,7 +138,6 @@ class Client:
 
         To page backwards, pass the `offset` of a page's first record as `before`, until a page is empty.
         """
-        warn_of_results(topic)
         where = {"last": int(limit)} if start is None else {"from": int(start), "limit": int(limit)}
         if before is not None:
             if start is not None:
@@ -167,7 +158,6 @@ class Client:
     @on_loop
     async def atable(self, topic: str) -> dict[str, Record]:
         """Returns the values of all keys."""
-        warn_of_results(topic)
         values, start, cluster = dict[str, Record](), None, ""
         while True:
             command = line("READ", one_topic(topic), table=True, limit=1_000, **{"from": start})
@@ -197,8 +187,6 @@ class Client:
         With `deletions`, a pattern subscription also raises `Skipped` when unread records are deleted by a purge
         or by a topic's own limits.
         """
-        if key is None:
-            warn_of_results(topic)
         subscription = Subscription(
             self._cluster, word(topic, "a topic"), start, escaped(key, "a key"), table, deletions
         )

@@ -10,7 +10,6 @@ from ..connections.cluster import Cluster
 from ..forms.errors import OutcomeUnknown, Refused
 from ..forms.message import MAX_BATCH, Message, joined, needs_of, new_id
 from ..forms.trailer import has_trailer, other_forms
-from . import compat
 
 #: Half of the smallest limit for the size of a batch.
 PIECE_BYTES = 1 << 20
@@ -46,8 +45,8 @@ async def store(cluster: Cluster, messages: Sequence[Message], refuses_duplicate
     If `refuses_duplicates` is true, the cluster refuses the whole batch when a job's id is already in use. Otherwise
     the caller must split a batch for which `may_be_repeat` holds.
 
-    A job loses its trailer if only that makes it too large. If its id is taken, the forms in which earlier releases
-    wrote the same call are tried, so that a repeat is a duplicate.
+    A job loses its trailer if only that makes it too large. If its id is taken, the other forms of the same call are
+    tried, so that a repeat is a duplicate.
     """
     sent = list(messages)
     untried: dict[int, list[bytes]] = {}
@@ -72,7 +71,7 @@ async def store(cluster: Cluster, messages: Sequence[Message], refuses_duplicate
 
 
 def may_be_repeat(messages: Sequence[Message], error: Refused) -> bool:
-    """Returns whether `error` may only mean that an earlier release has stored one of the jobs in another form."""
+    """Returns whether `error` may only mean that one of the jobs is already stored in another form."""
     if error.code != "id_conflict":
         return False
     message = messages[error.index or 0]
@@ -96,7 +95,6 @@ async def _commit(cluster: Cluster, messages: Sequence[Message], refuses_duplica
             changes=True,
             needs=needs_of(messages),
             stores=True,
-            older=lambda: compat.published(first, messages, ids),
         )
     except OutcomeUnknown as error:
         error.ids = ids

@@ -15,7 +15,7 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ..connections.cluster import Cluster, Request, no_older_form
+from ..connections.cluster import Cluster
 from ..forms.errors import Denied, OutcomeUnknown, Refused, WiberError
 from ..forms.message import RESULT_TTL, line, options_for_form, required
 from ..forms.trailer import other_forms, warn_of_dropped_trailer
@@ -53,13 +53,12 @@ class Row(NamedTuple):
         """Returns the row with `body`, which differs from its own body only in the trailer."""
         return self._replace(options=options_for_form(self.options, bytes(self.body), body), body=body)
 
-    def command(self, verb: str) -> bytes:
+    def command(self) -> bytes:
         # Convert the delay to an absolute time, counted from the row's insertion. Every retry then sends the same time,
         # which the duplicate check requires.
         options = _DELAY.sub(lambda delay: f" --at {(self.created_ms + int(delay[1])) / 1000:.3f}", self.options)
-        if verb == "ENQUEUE":
-            options += self.terms + ("" if f" --header {RESULT_TTL}=" in options else " --keep-result 0")
-        return b"%b\n%b\n" % (f"{verb} {self.queue} {len(self.body)} --id {self.job_id}{options}".encode(), self.body)
+        options += self.terms + ("" if f" --header {RESULT_TTL}=" in options else " --keep-result 0")
+        return b"%b\n%b\n" % (f"ENQUEUE {self.queue} {len(self.body)} --id {self.job_id}{options}".encode(), self.body)
 
 
 class Position:
@@ -102,17 +101,13 @@ class Position:
         first = line("BATCH", len(rows) + 1) + line(
             "PUBLISH", TOPIC, len(value), key=self._key, expect_key=self._offset
         )
-
-        def request(verb: str) -> Request:
-            return b"".join([first, value, b"\n", *(row.command(verb) for row in rows)]), len(rows) + 2
-
         try:
             answer = await self._cluster.ask(
-                *request("ENQUEUE"),
+                b"".join([first, value, b"\n", *(row.command() for row in rows)]),
+                len(rows) + 2,
                 needs=dict.fromkeys(f"{row.declaration}\n".encode() for row in rows),
                 cluster=self.cluster_id,
                 stores=True,
-                older=lambda: None if any(row.terms for row in rows) else request("PUBLISH"),
             )
         except OutcomeUnknown as error:
             if "id_expired" not in str(error):
@@ -150,9 +145,9 @@ class Position:
         # Two identical delayed jobs get different due dates, so the cluster reports a conflict instead of a duplicate.
         # Fetch the existing job, and compare the data here.
         try:
-            answer = await self._cluster.ask(line("JOB", row.queue, row.job_id), reads=True, older=no_older_form)
+            answer = await self._cluster.ask(line("JOB", row.queue, row.job_id), reads=True)
         except Refused as other:
-            if other.code not in ("forbidden", "needs_upgrade"):
+            if other.code != "forbidden":
                 raise
             return False
         text = (answer.document or {}).get("text")

@@ -21,7 +21,7 @@ from ..forms.trailer import has_trailer
 from ..jobs.outbox.drivers import RELAYING, Database, database_of
 from ..jobs.outbox.reports import Reports, log
 from ..messages.client import Client, default_client
-from ..workers.runner import UNSTARTED as UNSTARTED  # noqa: PLC0414 - 0.4.0 defined it here.
+from ..workers.runner import UNSTARTED
 from .position import Listed, Position, Row
 from .table import WAITING, first_state
 
@@ -34,7 +34,7 @@ _MAX_PRUNED_ROWS = 10_000
 _CHECK_SECONDS, _PAUSE_SECONDS, _STOP_SECONDS = 5, 1, 5
 _BEHIND_MS = 30_000
 #: No repeat mends these refusals. After any other one, the row's queue waits.
-_PERMANENT = re.compile(r"too_large|usage|n_must_be_int|needs_upgrade|id_\w+|bad_\w+|\w+_mismatch")
+_PERMANENT = re.compile(r"too_large|usage|n_must_be_int|id_\w+|bad_\w+|\w+_mismatch")
 
 
 class _OtherCluster(WiberError):

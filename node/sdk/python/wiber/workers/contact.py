@@ -43,8 +43,6 @@ class Contact:
     def confirm(self) -> None:
         """Tells the node that its jobs have arrived. Call it before running a handler, which could block the
         interpreter.
-
-        An older node refuses the command, which does no harm.
         """
         now = threads.now()
         if now - self._confirmed >= _CONFIRMED_SECONDS:

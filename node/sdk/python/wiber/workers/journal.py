@@ -7,9 +7,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
-from weakref import WeakSet
 
-from ..connections.cluster import Cluster, log, needs_upgrade, no_older_form
+from ..connections.cluster import Cluster, log
 from ..forms.errors import (
     JobCancelled,
     JobLost,
@@ -25,7 +24,6 @@ from ..forms.message import GROUP, escaped, joined, line, needs_of
 from ..forms.notices import warn_once
 from ..jobs.step_requests import Find, ReadChildren, Report, StepRequest, Write, WriteProgress
 from . import refusals
-from .exclusion import warn_of_dropped_successor
 from .relisting import relisted
 
 if TYPE_CHECKING:
@@ -35,9 +33,6 @@ _MAX_STEPS = 1_000
 _PAUSE_SECONDS = 0.5
 #: A node that lags cannot tell which id of a step is taken. The step is sent so often before that refusal counts.
 _UNCLEAR_TRIES = 5
-_STAY_FORMAT = 6
-#: The clusters whose nodes all know `STEP --stay`.
-_KNOW_STAY: WeakSet[Cluster] = WeakSet()
 
 
 def _progress_options(report: Report | None) -> dict[str, object]:
@@ -71,8 +66,6 @@ class Journal:
         return await self._write_progress(request)
 
     async def _find(self, wanted: Find) -> dict[str, Any] | None:
-        if self._cluster.is_older and not await self._cluster.has_records(asks_again=True):
-            raise needs_upgrade(f"job.{wanted.kind}")
         async with self._reading:
             # Read the steps again if the job was redelivered during this run, because another worker may have stored
             # further steps.
@@ -109,7 +102,6 @@ class Journal:
         job, messages, unclear = self._job, list(write.messages), 0
         title = f"the step {write.name!r} of {job._title}"
         job._unstored = self._unstored
-        await warn_of_dropped_successor(self._cluster, job, title, messages)
         while True:
             try:
                 answer = await self._write(write._replace(messages=messages))
@@ -138,10 +130,6 @@ class Journal:
         With `--stay`, a job that has a unique name or a key sleeps only after its handler has ended. Otherwise a
         cancellation could free the name or the key while the handler's `finally` blocks still run.
         """
-        if self._cluster not in _KNOW_STAY:
-            if await self._ask(lambda _: b"FORMAT\n") < _STAY_FORMAT:
-                return await self._write(write)
-            _KNOW_STAY.add(self._cluster)
         if (answer := await self._write(write._replace(options={**write.options, "stay": True}))) != "leaving":
             return answer
         if isinstance(position := write.options.get("from"), int):
@@ -173,9 +161,6 @@ class Journal:
         except Refused as error:
             if write.kind == "join" and refusals.is_id_taken(error):
                 error._is_final = refusals.repeats_id(self._job, write.messages)
-            if error.code == "usage":
-                # Forget that the cluster supports `stay`, because a restore may have brought back older nodes.
-                _KNOW_STAY.discard(self._cluster)
             if error.code != "other_children":
                 raise
             lease.exit = Reject(str(error))
@@ -194,12 +179,7 @@ class Journal:
             receipt = self._lease.receipt
             try:
                 asking = self._cluster.ask(
-                    command(receipt),
-                    needs=needs,
-                    stores=bool(needs),
-                    reads=not write,
-                    older=no_older_form,
-                    fails_at=fails_at,
+                    command(receipt), needs=needs, stores=bool(needs), reads=not write, fails_at=fails_at
                 )
                 return (await asking).document
             except Unavailable as error:
@@ -246,7 +226,7 @@ class Journal:
         job, options = self._job, _progress_options(request.progress)
         command = line("STEP", job.topic, 0, receipt=self._lease.receipt, **options, last=request.is_last) + b"\n"
         try:
-            return bool((await self._cluster.ask(command, older=no_older_form)).document != "too_soon")
+            return bool((await self._cluster.ask(command)).document != "too_soon")
         except WiberError as error:
             log.debug("cannot store the progress of %s: %s", job._title, error)
             if isinstance(error, Refused) and error.code not in ("receipt_expired", "cancelled"):

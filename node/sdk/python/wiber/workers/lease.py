@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import math
 from typing import TYPE_CHECKING, Any
 
 from ..connections import threads
-from ..connections.cluster import Request, log
+from ..connections.cluster import log
 from ..connections.connection import Connection
 from ..forms.errors import (
     Defer,
@@ -26,7 +25,6 @@ from ..forms.message import GROUP, Encoded, escaped, joined, line, needs_of
 from ..forms.notices import warn_once
 from ..jobs.job import Job
 from ..jobs.step_requests import StepRequest
-from ..messages import compat
 from . import refusals
 from .attempt import Ended, Running
 from .contact import STALL_SECONDS, age_of, moment
@@ -74,7 +72,7 @@ class Lease:
         #: The handler's start, and the end of the wait for it, while it runs.
         self._running: tuple[float, asyncio.Future[None]] | None = None
         self._deadline: asyncio.Task[None] | None = None
-        job._link, job._limits = self.serve, shift.limits_of(job)
+        job._link, job._limits = self.serve, shift.limits
         self.renew(job, via)
 
     def renew(self, delivery: Job, via: Connection) -> None:
@@ -300,13 +298,6 @@ class Lease:
         the queue instead.
         """
         job, further, waits_since = self.job, self.job._finish.messages if self.job._finish else [], None
-        older: compat.Finish | None = None
-
-        def older_form() -> Request | None:
-            nonlocal older
-            older = older or compat.Finish(job, result)
-            return older.request(receipt, further)
-
         while True:
             receipt = self.receipt
             try:
@@ -317,7 +308,6 @@ class Lease:
                     len(further) + 1,
                     needs=needs_of(further),
                     stores=bool(further),
-                    older=older_form,
                 )
                 return None
             except WiberError as error:
@@ -325,7 +315,7 @@ class Lease:
                 if is_over and receipt == self.receipt:
                     log.info("%s was ended before this answer, or belongs to another worker: %s", self._name, error)
                     return None
-                if is_over or (older and older.drops_result(error)) or refusals.leave_out(self._name, further, error):
+                if is_over or refusals.leave_out(self._name, further, error):
                     continue
                 if refusals.is_hopeless(error):
                     return Reject(f"its messages were refused: {error}")
@@ -340,7 +330,8 @@ class Lease:
                 await asyncio.sleep(_RETRY_SECONDS)
 
     async def _give_back(self, answer: Defer | Failure) -> None:
-        queue, receipt, older = self.job.topic, self.receipt, None
+        queue = self.job.topic
+        receipt = self.receipt
         if isinstance(answer, Defer):
             scope = answer.scope.replace("queue", "group")
             command = line("DEFER", queue, GROUP, receipt=receipt, delay=delay_ms(answer, queue), scope=scope)
@@ -350,18 +341,10 @@ class Lease:
             about = {"error": escaped(answer.text, "an error"), "kind": escaped(answer.kind, "a kind")}
             about["join"] = escaped(answer.join, "a name")
             command = line("FAIL", queue, receipt=receipt, **about, delay=answer.delay_ms, reject=answer.rejects)
-            older = functools.partial(compat.failure, queue, receipt, answer.text, answer.rejects, answer.delay_ms)
         while True:
             try:
-                await self._cluster.ask(command, older=older)
+                await self._cluster.ask(command)
                 return
-            except Refused as error:
-                # An older node refuses the option that says which wait for child jobs has failed. In that case, report
-                # the failure again without the option.
-                if not (error.code == "usage" and isinstance(answer, Failure) and answer.join):
-                    raise
-                answer.join = None
-                return await self._give_back(answer)
             except Unavailable:
                 if self._via.closed.done() or self._stopping.is_set():
                     raise

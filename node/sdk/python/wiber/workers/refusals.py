@@ -14,7 +14,7 @@ from ..forms.message import Message, Record
 
 FULL_DISK = "disk is full"
 _ID_TAKEN = ("id_conflict", "already_stored", "step_refused another message has the id")
-_NO_ROOM = ("topic_full", "too_many", "needs_", "no_group", "step_refused the open and dead jobs of the cluster")
+_NO_ROOM = ("topic_full", "too_many", "no_group", "step_refused the open and dead jobs of the cluster")
 
 
 def is_id_taken(error: WiberError) -> bool:

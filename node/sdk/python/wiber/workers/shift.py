@@ -15,7 +15,7 @@ from ..connections import threads
 from ..connections.cluster import DENIED_SECONDS, log
 from ..connections.connection import PATIENT_TICKS, Connection, NodeFailed
 from ..forms.errors import Denied, Refused, WiberError
-from ..forms.message import GROUP, MAX_BATCH, RESULT_TTL, escaped, line, ms
+from ..forms.message import GROUP, escaped, line, ms
 from ..jobs.batch import Limits
 from ..jobs.job import Job
 from ..jobs.schedules import Schedules
@@ -60,9 +60,7 @@ class Shift:
         self.places = asyncio.Semaphore(worker.concurrency)
         self.running: set[Lease] = set()
         self._stuck: set[Lease] = set()
-        #: The queue's limit of attempts, if the nodes may be too old to mark the last one.
-        self._max_deliveries: int | None = None
-        self._limits = Limits()
+        self.limits = Limits()
         self._crash_watcher: asyncio.Task[None] | None = None
         self._must_rejoin = self._has_rested = False
         self._known_settings: dict[str, Any] = {}
@@ -70,8 +68,8 @@ class Shift:
         self.leases: dict[tuple[int, str], Lease] = {}
         self.tasks: set[asyncio.Task[None]] = set()
         self.has_joined = self.is_joined = False
-        #: The cluster in which the worker has last set its schedule, and whether it had log format 5.
-        self.scheduled_in = "", False
+        #: The cluster in which the worker has last set its schedule.
+        self.scheduled_in = ""
         self.watch: asyncio.TimerHandle | None = None
         self.introduction = line(
             "WORKER",
@@ -95,12 +93,6 @@ class Shift:
             self._error = WiberError(f"the worker of {self.name} stops, because {cause}")
             log.error("%s", self._error)
             self.stop(self.worker.grace)
-
-    def limits_of(self, job: Job) -> Limits:
-        # Before log format 5, a job's result is an extra message in the batch that finishes the job. Leave room for
-        # that message.
-        has_result = self.cluster.is_older and RESULT_TTL in job.headers
-        return Limits(MAX_BATCH - 1, self._limits.message_bytes) if has_result else self._limits
 
     def _end_grace(self) -> None:
         for lease in self.running:
@@ -155,17 +147,16 @@ class Shift:
         while not (ended.done() or (self.stopping.is_set() and self.running <= self._stuck)):
             await asyncio.wait([ended], timeout=_PING_SECONDS)
 
-    async def _learn_limit(self) -> None:
-        settings = await self._settings() if self.cluster.is_older or (self.pool and self.pool.turns) else {}
-        self._max_deliveries = settings.get("max_deliveries") if self.cluster.is_older else None
-        self._known_settings = settings
+    async def _learn_settings(self) -> None:
+        """Reads the queue's settings if its worker takes turns with others."""
+        if self.pool and self.pool.turns:
+            self._known_settings = await self._settings()
 
     async def _watch_crashes(self) -> None:
         while True:
-            if not self.cluster.is_older:
-                await report_crashes(self.cluster, self.caller, self._track_task)
+            await report_crashes(self.cluster, self.caller, self._track_task)
             await asyncio.sleep(_CRASH_POLL_SECONDS)
-            await self._learn_limit()
+            await self._learn_settings()
 
     def _track_task(self, task: asyncio.Task[None]) -> None:
         self.tasks.add(task)
@@ -185,7 +176,7 @@ class Shift:
                     await cluster.declarations.ensure(declaration)
                 if self.crons:
                     await self._schedule()
-                await self._learn_limit()
+                await self._learn_settings()
                 await cluster.retry(functools.partial(self._take_turns, cluster.id))
                 problem, denied_since = "", None
             except WiberError as error:
@@ -208,19 +199,17 @@ class Shift:
     async def _schedule(self) -> None:
         """Sets the worker's schedules.
 
-        The first call creates or replaces them all, and so does the first call after the cluster or its log
-        format has changed. Other calls only recreate missing schedules, so that they do not undo a newer
-        worker's changes.
+        The first call creates or replaces them all, and so does the first call after the cluster was replaced. Other
+        calls only recreate missing schedules, so that they do not undo a newer worker's changes.
         """
         cluster, worker = self.cluster, self.worker
         schedules = Schedules(cluster, self.name, worker.queue._declaration)
         try:
             existing = [schedule["name"] for schedule in await schedules.list()] if self.has_joined else []
-            has_records = await cluster.has_records()
             for name, options in self.crons.items():
-                if name not in existing or self.scheduled_in != (cluster.id, has_records):
+                if name not in existing or self.scheduled_in != cluster.id:
                     await schedules.set(name, **options, declared=True)
-            self.scheduled_in = cluster.id, has_records
+            self.scheduled_in = cluster.id
         except Refused as error:
             if not self.has_joined:
                 raise
@@ -261,8 +250,6 @@ class Shift:
                 fields = json.loads(text[7:])
                 last_receipt = fields["receipt"]
                 contact.confirm()
-                if self._max_deliveries and self.cluster.is_older:
-                    fields.setdefault("last", fields["delivery"] >= self._max_deliveries)
                 lease = self._accept_delivery(Job(fields), connection, contact.has_stalled())
                 if turns and seat:
                     seat.add(lease)
@@ -283,10 +270,10 @@ class Shift:
         self._must_rejoin = False
         try:
             await cluster.revoke_lost(connection)
-            if welcome := await connection.ask_if_known(self.introduction):
-                self._limits = Limits(message_bytes=welcome.document["max_message_bytes"])
+            welcome = await connection.ask(self.introduction)
+            self.limits = Limits(message_bytes=welcome.document["max_message_bytes"])
             limit = worker.concurrency
-            if turns and welcome:
+            if turns:
                 limit = turns.limit(limit, self.running, self._known_settings) if has_turn else limit
                 drain = functools.partial(connection.send, line("DRAIN", self.name, GROUP))
                 seat = Seat(self.running, worker.concurrency, limit, self._known_settings, rest, drain)

@@ -26,7 +26,6 @@ from ..jobs.children import RESULT_LOADERS
 from ..jobs.handle import JobHandle
 from ..jobs.job import Job
 from ..jobs.middleware import OnDead, checked_hook, signature_of
-from .decorators import keywords_read_by
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -226,15 +225,7 @@ class Task(TaskCall[P, T]):
                 warn_once(f"the decorator of the task {self.name} gets all arguments as keywords, because {cause}")
             return function(**arguments)
         args, kwargs = calls.spread(self._signature, arguments, keywords)
-        if self._takes_names and (missed := self._decorator_keywords.intersection(self._positional[: len(args)])):
-            cause = f"a decorator of the task {self.name} looks for {min(missed)} among the keywords"
-            advice = "enqueue it as a keyword, or let the decorator read `args`, too"
-            warn_once(f"{cause}, but since 0.4.0 an argument that was enqueued by position arrives in `args`; {advice}")
         return function(*args, **kwargs)
-
-    @functools.cached_property
-    def _decorator_keywords(self) -> set[str]:
-        return keywords_read_by(self.function)
 
     def _dump_result(self, value: Any) -> Encoded:
         try:

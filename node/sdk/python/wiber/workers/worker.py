@@ -204,8 +204,8 @@ class Worker:
         blocking(self._astop)(grace)
 
     async def _astop(self, grace: Seconds | None) -> None:
-        """Calls `astop`, and passes `grace` only if it is set. A subclass written for version 0.2.0 can override
-        `astop` without that parameter.
+        """Calls `astop`, and passes `grace` only if it is set. A subclass can override `astop` without that
+        parameter.
         """
         await (self.astop() if grace is None else self.astop(grace))
 
@@ -221,10 +221,3 @@ class Worker:
 
     async def __aexit__(self, *_: object) -> None:
         await self.astop()
-
-
-def run(*workers: Worker) -> None:
-    """The same as `wiber.run`. Version 0.2.0 had the function in this module."""
-    from . import runner
-
-    runner.run(*workers)

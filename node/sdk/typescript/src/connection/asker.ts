@@ -4,8 +4,6 @@ import type { Commands } from "../forms/message.js";
 import type { Latch } from "../forms/time.js";
 import type { Answer } from "./connection.js";
 
-export type Request = [commands: Commands, count: number];
-
 export interface AskOptions {
   /** The number of final lines. */
   count?: number;
@@ -28,19 +26,13 @@ export interface AskOptions {
   reads?: boolean;
   /** If a node fails with an error that contains this text, the request throws `Unavailable` instead of retrying. */
   failsAt?: string;
-  /**
-   * Builds the equivalent request for a cluster before log format 5. If it returns `undefined`, the request fails
-   * on such a cluster.
-   */
-  older?: () => Request | undefined;
   /** If set, the commands are sent only to the cluster with this id. The request fails if that cluster was replaced. */
   cluster?: string;
   /** Once this latch is set, a failed attempt is not retried, and its `NodeFailed` is thrown. */
   until?: Latch;
 }
 
-/** Sends requests to a cluster. `Cluster` describes the methods. */
+/** Sends requests to a cluster. `Cluster` describes the method. */
 export interface Asker {
   ask(commands: Commands | ((cluster: string) => string), asking?: AskOptions): Promise<Answer>;
-  hasRecords(asksAgain?: boolean): Promise<boolean>;
 }

@@ -29,16 +29,8 @@ export const DENIED_MS = 30_000;
  * nodes of a restored cluster can take time to start.
  */
 const STRANDED_MS = 300_000;
-/** How often a producer checks that its queue still exists, if it sends jobs with `PUBLISH`. */
-const QUEUE_RECHECK_MS = 100;
 const READS = /^(READ|FIND|JOBS|LANES|QUEUES|DELAYED|SCHEDULES)\s/;
 const MAX_REVOKED_NAMES = 1_000;
-
-export const NO_OLDER_FORM = () => undefined;
-
-export function needsUpgrade(what: string): Refused {
-  return new Refused(`needs_upgrade: ${what} needs log format 5; upgrade all nodes, and run \`wiber switch-format\``);
-}
 
 /**
  * Returns the member addresses listed in `error`. A node that was removed from the cluster lists them when it
@@ -101,11 +93,6 @@ export class Cluster implements Asker {
     this.#next = given[Math.floor(Math.random() * given.length)] ?? "";
   }
 
-  /** Whether the cluster's log format was older than 5 at the last check. */
-  get isOlder(): boolean {
-    return this.#link?.hasRecords === false;
-  }
-
   /**
    * Whether the client is stuck between two clusters. Its own has been silent for at least `STRANDED_MS`.
    * Another one answers, but at too few addresses for the client to switch.
@@ -119,24 +106,7 @@ export class Cluster implements Asker {
    * retries would keep the process alive after its worker has stopped.
    */
   until(until: Latch | undefined): Asker {
-    return {
-      ask: (commands, asking) => this.ask(commands, { ...asking, until }),
-      hasRecords: (asksAgain) => this.hasRecords(asksAgain, until),
-    };
-  }
-
-  /**
-   * Returns whether the cluster stores the details of each job, as it does from log format 5 on. A `false` result
-   * can be cached and a few seconds old, unless `asksAgain` is set.
-   */
-  async hasRecords(asksAgain = false, until?: Latch): Promise<boolean> {
-    if (this.#link && !this.#link.isRetired && (this.#link.hasRecords || !asksAgain)) return this.#link.hasRecords;
-    try {
-      return Boolean(await this.ask("FORMAT\n", { reads: true, older: NO_OLDER_FORM, until }));
-    } catch (error) {
-      if (codeOf(error) !== "needs_upgrade") throw error;
-      return false;
-    }
+    return { ask: (commands, asking) => this.ask(commands, { ...asking, until }) };
   }
 
   /**
@@ -158,14 +128,8 @@ export class Cluster implements Asker {
           link = ready instanceof Connection ? ready : await ready;
           if (asking.cluster && asking.cluster !== link.cluster)
             throw new Unavailable("the cluster was replaced during this request");
-          const older = link.hasRecords ? undefined : asking.older?.();
-          if (!link.hasRecords && asking.older && !older) {
-            await link.askFormat();
-            if (!link.hasRecords) throw needsUpgrade("this call, or one of its options,");
-          }
           if (this.#connectionsToRevoke.size > 0 && !isRead()) await this.revokeLost(link);
           isSent = true;
-          if (older) return await link.ask(...older);
           return await link.ask(typeof commands === "function" ? commands(link.cluster) : commands, asking.count);
         } catch (error) {
           if (mayDeclareAgain && codeOf(error) === "no_group") {
@@ -193,9 +157,8 @@ export class Cluster implements Asker {
    * Declares the queues that a request needs, and returns the shared connection. Returns it without a promise in
    * the usual case: the queues are already declared and the connection is open.
    */
-  #linkFor({ needs = [], stores, until }: AskOptions): Connection | Promise<Connection> {
-    const trustMs = stores && this.isOlder ? QUEUE_RECHECK_MS : undefined;
-    const pending = needs.map((needed) => needed && this.declarations.ensure(needed, trustMs, until));
+  #linkFor({ needs = [], until }: AskOptions): Connection | Promise<Connection> {
+    const pending = needs.map((needed) => needed && this.declarations.ensure(needed, until));
     if (this.#link && !this.#link.isRetired && !pending.some(Boolean)) return this.#link;
     const prepare = async () => {
       await Promise.all(new Set<unknown>(pending)).catch((error) => {
@@ -213,19 +176,18 @@ export class Cluster implements Asker {
    * sends its next change, it tells the cluster to refuse all commands from that connection.
    */
   noteFailure(connection: Connection, error: unknown): void {
-    if (error instanceof NodeFailed && error.mayBeDone && connection.name)
-      this.#connectionsToRevoke.add(connection.name);
+    if (error instanceof NodeFailed && error.mayBeDone) this.#connectionsToRevoke.add(connection.name);
   }
 
   /**
    * Makes the cluster refuse all further commands from the connections on which a change got no answer. If this
-   * fails, the caller must not send its next change. Before log format 5, this has no effect.
+   * fails, the caller must not send its next change.
    */
   async revokeLost(via: Connection): Promise<void> {
     const revoke = async () => {
       const names = [...this.#connectionsToRevoke].slice(0, MAX_REVOKED_NAMES);
       try {
-        await via.askIfKnown(`REVOKE ${names.join(" ")}\n`);
+        await via.ask(`REVOKE ${names.join(" ")}\n`);
       } catch (error) {
         // Drop the error's `mayBeDone` flag. Only `REVOKE` has been sent so far, so the caller's own change cannot have
         // taken effect.
@@ -268,17 +230,17 @@ export class Cluster implements Asker {
     if (until.isSet) throw error;
   }
 
-  /** Makes one attempt to open a connection that is not shared. */
-  async open(asksFormat = false): Promise<Connection> {
+  /** Makes one attempt to open a connection. */
+  async open(isShared = false): Promise<Connection> {
     if (!this.id) await this.#identifyCluster();
-    return this.#openAt(this.#next, asksFormat, this.given.length > 1);
+    return this.#openAt(this.#next, isShared, this.given.length > 1);
   }
 
   /**
    * Connects to `address`. With `prefersLeader`, then switches to the leader, because a follower serves jobs a
    * third slower. It switches only if the leader's address is among the configured ones.
    */
-  async #openAt(address: string, asksFormat: boolean, prefersLeader: boolean): Promise<Connection> {
+  async #openAt(address: string, isShared: boolean, prefersLeader: boolean): Promise<Connection> {
     let leader: string | null | undefined;
     let connection: Connection | undefined;
     try {
@@ -289,9 +251,9 @@ export class Cluster implements Asker {
         throw new NodeFailed(`${address}: it is in the cluster ${connection.cluster}, not in ${this.id}`);
       }
       [this.#members, this.#strandedMs] = [connection.members, undefined];
+      await connection.checkFormat();
       await connection.takeName();
-      if (asksFormat) await connection.askFormat();
-      if (prefersLeader) leader = (await connection.askIfKnown("LEADER\n"))?.document();
+      if (prefersLeader) leader = (await connection.ask("LEADER\n")).document();
     } catch (error) {
       connection?.close();
       await this.#addMemberAddresses(membersInRefusal(error));
@@ -304,14 +266,14 @@ export class Cluster implements Asker {
     if (leader && leader !== this.#avoided && this.given.includes(leader)) {
       connection.close();
       this.#next = leader;
-      return this.#openAt(leader, asksFormat, false).catch((error) => {
+      return this.#openAt(leader, isShared, false).catch((error) => {
         log.info(`cannot reach the leader, so ${address} serves: ${error}`);
         this.#next = address;
-        return this.#openAt(address, asksFormat, false);
+        return this.#openAt(address, isShared, false);
       });
     }
     // Learn the members here, because a client that only subscribes has no shared connection that would track them.
-    if (!asksFormat) void this.#addMemberAddresses(connection.members);
+    if (!isShared) void this.#addMemberAddresses(connection.members);
     this.#connections.add(connection);
     connection.closed.listen(() => this.#connections.delete(connection));
     return connection;
@@ -360,8 +322,6 @@ export class Cluster implements Asker {
         await this.#addMemberAddresses(link.members);
         await link.closed.wait(REFRESH_MS, false);
         await link.askMembers();
-        if (!link.hasRecords)
-          await link.askFormat().catch((error) => log.info(`cannot ask for the log format: ${error}`));
         if (!this.#hasMajority) await this.#identifyCluster();
       }
     } catch (error) {

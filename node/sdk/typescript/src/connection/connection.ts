@@ -15,6 +15,8 @@ import { openPlain } from "./login.js";
  */
 const TICK_MS = 250;
 export const MAX_SILENT_TICKS = 8;
+/** The lowest log format that this library works with. */
+const MIN_FORMAT = 8;
 const BYTES_PER_TICK = 25_000;
 const MAX_LINE_LENGTH = 32 << 20;
 /**
@@ -125,7 +127,7 @@ export class Connection {
   cluster = "";
   /**
    * The name that identifies this connection in a `REVOKE`, which makes the cluster refuse the connection's
-   * changes. Empty on older nodes, which do not support names.
+   * changes.
    */
   name = "";
   /**
@@ -134,8 +136,6 @@ export class Connection {
    */
   revoking: Promise<void> | undefined;
   members: string[] = [];
-  /** Whether the cluster keeps the details of each job, as it does from log format 5 on. `askFormat` sets it. */
-  hasRecords = false;
   /** Whether an unanswered command keeps the process alive. An idle connection never keeps the process alive. */
   keepsProcess = true;
   /**
@@ -191,22 +191,25 @@ export class Connection {
   }
 
   async takeName(): Promise<void> {
-    const name = crypto.randomBytes(8).toString("hex");
-    if (await this.askIfKnown(`CONNECTION ${name}\n`)) this.name = name;
+    this.name = crypto.randomBytes(8).toString("hex");
+    await this.ask(`CONNECTION ${this.name}\n`);
   }
 
-  async askFormat(): Promise<void> {
-    this.hasRecords = Number((await this.askIfKnown("FORMAT\n"))?.word(2)) >= 5;
-  }
-
-  /** Like `ask`, but returns `undefined` if the node is too old to know the command. */
-  async askIfKnown(command: string): Promise<Answer | undefined> {
+  /**
+   * Throws `NodeFailed` if the cluster's log format is too low. The request is then tried again, because a cluster
+   * that is just being founded can report a low format for a moment.
+   */
+  async checkFormat(): Promise<void> {
+    let found: string;
     try {
-      return await this.ask(command);
+      found = (await this.ask("FORMAT\n")).word(2);
+      if (Number(found) >= MIN_FORMAT) return;
     } catch (error) {
       if (codeOf(error) !== "unknown") throw error;
-      return undefined;
+      found = "4 or older";
     }
+    const problem = `the cluster has log format ${found}, but this program needs format ${MIN_FORMAT}`;
+    throw new NodeFailed(`${this.address}: ${problem}: upgrade the nodes`);
   }
 
   async askMembers(): Promise<void> {

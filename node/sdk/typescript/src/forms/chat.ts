@@ -249,7 +249,7 @@ export function conversationOf({ room = false, last, ...row }: ConversationField
 export function messageOf(record: StoredRecord): ChatMessage {
   const { topic, offset, id, headers, time } = record;
   const [sender, data] = senderAndData(record);
-  // Before 0.5.0, any message could have this header. Only a notice also has such an id.
+  // An ordinary stored message can have this header, too. Only a notice also has such an id.
   const deletes = (/^deleted:[0-9a-f]{32}$/.test(id) && Number(headers["wiber-deleted"])) || null;
   const message = { topic, offset, id, sender, data, quiet: "wiber-quiet" in headers, deletes, time };
   const event = (["edited", "reacted"] as const).find((name) => id.startsWith(`${name}:`));
@@ -286,7 +286,7 @@ function dateOf(ms: number | undefined): Date | null {
 }
 
 function lastMessageOf(last: LastMessageFields): LastMessage {
-  const released = { offset: last.offset, sender: last.sender, text: last.text, time: new Date(last.at_ms) };
+  const plain = { offset: last.offset, sender: last.sender, text: last.text, time: new Date(last.at_ms) };
   // They are not enumerable, because programs compare and store the whole object.
-  return Object.defineProperties(released, { data: { value: dataOf(last) }, edited: { value: dateOf(last.edited) } });
+  return Object.defineProperties(plain, { data: { value: dataOf(last) }, edited: { value: dateOf(last.edited) } });
 }

@@ -181,7 +181,7 @@ export function joined(first: Commands, parts: Commands[]): Commands {
   return Buffer.concat([first, ...parts].map((part) => (typeof part === "string" ? Buffer.from(part) : part)));
 }
 
-/** Returns the options of `ENQUEUE` that need log format 5. */
+/** Returns the options that `ENQUEUE` has and `PUBLISH` lacks. */
 function termsOf({ unique, onDuplicate = "keep", maxDelayMs, priority = 0, maxDeliveries }: JobOptions): string {
   const [name, replaces] = [escaped(unique, "a unique name"), onDuplicate === "replace"];
   if (!replaces && onDuplicate !== "keep") throw new RangeError(`onDuplicate is keep or replace, not ${onDuplicate}`);
@@ -216,7 +216,7 @@ export class Message<Result = unknown> {
   readonly headers: Record<string, string>;
   /** @internal The command that declares the message's queue, if it is a job. */
   declaration: string | undefined;
-  /** @internal The options of a job that need log format 5. */
+  /** @internal The options that only a job has. */
   terms = "";
   /**
    * @internal Set if middleware or an asynchronous schema processes the message. Await it before calling `encode`.
@@ -254,16 +254,10 @@ export class Message<Result = unknown> {
     }
   }
 
-  /**
-   * @internal Creates the message for a job.
-   *
-   * Its headers are the same for every log format. That way, the cluster recognises a retried request as a
-   * duplicate even if the format has changed in between.
-   */
+  /** @internal Creates the message for a job. */
   static job(queue: string, declaration: string, keepResultMs: number, data: unknown, options: JobOptions): Message {
     const { name, unique, onDuplicate, maxDelayMs, priority, maxDeliveries, ...rest } = options;
-    // Passing a `Message` as a job's data is a mistake. Throw if the message has a job name. Otherwise only warn,
-    // because released versions accept it.
+    // Passing a `Message` as a job's data is a mistake. Throw if the message has a job name. Otherwise only warn.
     if (data instanceof Message && data.given.options.name) throw new TypeError(MESSAGE_AS_DATA);
     const jobName = label(name, "the name of a job");
     rest.headers = Object.assign(keepResultMs > 0 ? { [RESULT_TTL]: `${keepResultMs}` } : {}, rest.headers);
@@ -312,13 +306,12 @@ export class Message<Result = unknown> {
 
   /**
    * @internal Returns the command that stores the message: `ENQUEUE` for a job, and `PUBLISH` otherwise.
-   * `isPublished` forces `PUBLISH` even for a job.
    *
    * With `isSole`, the cluster refuses the whole batch if the job is a duplicate.
    */
-  encode(id: string | undefined, isPublished = false, isSole = false): Commands {
+  encode(id: string | undefined, isSole = false): Commands {
     const words = `${this.topic} ${Buffer.byteLength(this.#body)}${option("id", id)}${this.#headerOptions}${this.#options}`;
-    if (isPublished || this.declaration === undefined) return framed(`PUBLISH ${words}`, this.#body);
+    if (this.declaration === undefined) return framed(`PUBLISH ${words}`, this.#body);
     const terms = isSole ? `${this.terms} --sole` : this.terms;
     return framed(`ENQUEUE ${words}${terms}${RESULT_TTL in this.headers ? "" : " --keep-result 0"}`, this.#body);
   }

@@ -82,15 +82,6 @@ export class Semaphore {
     const [next] = this.#waiting;
     if (next && this.#waiting.delete(next)) next();
   }
-
-  async during<T>(work: () => Promise<T>): Promise<T> {
-    await this.take();
-    try {
-      return await work();
-    } finally {
-      this.leave();
-    }
-  }
 }
 
 /** A promise that records whether it was awaited. If it rejects, this shows whether the program has seen the error. */

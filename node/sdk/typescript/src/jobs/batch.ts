@@ -35,7 +35,6 @@ export class Batch {
   constructor(
     private readonly owner: string,
     private readonly maxMessageBytes: number,
-    private readonly maxCount: number = MAX_BATCH,
   ) {}
 
   get messages(): Message[] {
@@ -46,7 +45,7 @@ export class Batch {
   add(parts: Part[]): void {
     for (const { message } of parts)
       checkSize(`a message to ${message.topic}`, message.bodyBytes, this.maxMessageBytes);
-    if (this.parts.length + parts.length > this.maxCount) throw this.#tooLargeError(`${this.maxCount} messages`);
+    if (this.parts.length + parts.length > MAX_BATCH) throw this.#tooLargeError(`${MAX_BATCH} messages`);
     this.#reserveBytes(bytesOf(parts));
     this.parts.push(...parts);
   }

@@ -40,14 +40,10 @@ export type ChildFields = ChildFacts & JobFields & { error_cause?: string };
  * line of the child's `error`. So this function replaces `error` with the one line that states the cause.
  */
 function forParent(child: ChildFields): JobFields {
-  const advice = "from log format 6 on, a retry of the parent runs this child again";
+  const advice = "a retry of the parent runs this child again";
   if (child.result_missing) return { ...child, result_missing: `${child.result_missing}; ${advice}` };
   if (child.state !== "dead") return child;
-  // Older nodes do not report `error_cause`, so look for the cause in the lines of `error`. If the child has no error,
-  // use a generic text.
-  const lines = (child.error || "it has crashed, or was retried or purged").trim().split("\n");
-  const named = lines.filter((text) => text.split(":")[0]?.split(".").at(-1) === child.error_kind);
-  return { ...child, error: child.error_cause || (named.at(-1) ?? lines.at(-1)) };
+  return { ...child, error: child.error_cause || "it has crashed, or was retried or purged" };
 }
 
 /** @internal Reads the child jobs of one `join` call. Returns `null` if the job or that call is unknown. */

@@ -4,14 +4,12 @@
  */
 
 import { refuseWhileCapturing } from "../connection/capture.js";
-import { type Cluster, NO_OLDER_FORM } from "../connection/cluster.js";
-import { performance } from "../forms/builtins.js";
+import type { Cluster } from "../connection/cluster.js";
 import { codeOf, milliseconds, Refused, WiberError } from "../forms/errors.js";
-import { line, refuseOthers, required, stepName } from "../forms/line.js";
+import { line, newId, refuseOthers, required, stepName } from "../forms/line.js";
 import { encodedLossless } from "../forms/message.js";
 import type { Stored } from "../messages/store.js";
 import { Children, type ReadChildren } from "./children.js";
-import * as compat from "./compat.js";
 import {
   allSteps,
   type JobFields,
@@ -90,7 +88,6 @@ export class JobHandle<Result = unknown> {
    * retrying. Use `get` to distinguish the two states.
    */
   async state(): Promise<JobState | undefined> {
-    if (!(await this.#cluster.hasRecords())) return (await compat.findJob(this.#cluster, this.#job)).state;
     const state = (await this.#ask(""))?.state;
     return state === "sleeping" ? "retrying" : state;
   }
@@ -104,23 +101,12 @@ export class JobHandle<Result = unknown> {
     const { timeoutMs, ahead = isUnseen, ...others } = typeof options === "number" ? { timeoutMs: options } : options;
     refuseOthers(others, "a wait");
     refuseWhileCapturing();
-    const cluster = this.#cluster;
-    const untilMs = timeoutMs === undefined ? undefined : performance.now() + milliseconds(timeoutMs);
-    const leftMs = () => untilMs && Math.max(Math.ceil(untilMs - performance.now()), 0);
-    for (;;) {
-      try {
-        if (!cluster.isOlder) return this.#outcome((await Waits.of(cluster).ended(this.#job, ahead, leftMs())) ?? {});
-      } catch (error) {
-        if (!["unknown", "needs_upgrade"].includes(codeOf(error))) throw error;
-      }
-      const job = await compat.poll(cluster, this.#job, ahead, leftMs());
-      if (job) return this.#outcome(job);
-    }
+    const job = await Waits.of(this.#cluster).ended(this.#job, ahead, milliseconds(timeoutMs));
+    return this.#outcome(job ?? {});
   }
 
   /** Makes a delayed or retrying job run now, or reruns a dead job. Returns whether the job was retried. */
   async retry(): Promise<boolean> {
-    if (!(await this.#cluster.hasRecords(true))) return compat.retry(this.#cluster, this.#job);
     return Boolean((await this.#ask(" --retry"))?.count);
   }
 
@@ -133,17 +119,33 @@ export class JobHandle<Result = unknown> {
   cancel(options: { kill?: boolean }): Promise<boolean>;
   async cancel(options?: { kill?: boolean }): Promise<boolean> {
     if (options?.kill === true) return (await this.#ask(" --cancel --kill"))?.state === "cancelled";
-    if (!(await this.#cluster.hasRecords(true))) return compat.cancel(this.#cluster, this.#job);
     try {
       const steered = await this.#ask(" --cancel");
       return Boolean(steered?.count) || steered?.state === "cancelled";
     } catch (error) {
       if (codeOf(error) !== "forbidden") throw error;
-      // The user lacks the permission to cancel jobs. Fall back to the older commands, which need only the `publish`
-      // and `subscribe` permissions to cancel a plain delayed message.
-      return compat.cancel(this.#cluster, { ...this.#job }).catch((other) => {
-        throw codeOf(other) === "forbidden" ? error : other;
-      });
+      // The user may not cancel this job. But the right `publish` is enough to cancel a plain delayed message.
+      try {
+        if (await this.#cancelDelayedMessage()) return true;
+        const state = (await this.#ask(""))?.state;
+        if ([undefined, "done", "lost", "cancelled"].includes(state)) return state === "cancelled";
+      } catch (other) {
+        if (codeOf(other) !== "forbidden") throw other;
+      }
+      throw error;
+    }
+  }
+
+  async #cancelDelayedMessage(): Promise<boolean> {
+    // A job with an offset is not delayed, so a delayed message with its id is another job.
+    if (this.#job.offset && this.#job.cluster === this.#cluster.id) return false;
+    try {
+      const command = line(["CANCEL", this.queue, this.id], { id: newId() });
+      await this.#cluster.ask(command, { changes: true, final: ["not_delayed"] });
+      return true;
+    } catch (error) {
+      if (codeOf(error) !== "not_delayed") throw error;
+      return false;
     }
   }
 
@@ -192,7 +194,7 @@ export class JobHandle<Result = unknown> {
 
   async #send<T>(command: (cluster: string) => string, changes: boolean): Promise<T | null> {
     try {
-      return (await this.#cluster.ask(command, { changes, reads: !changes, older: NO_OLDER_FORM })).document();
+      return (await this.#cluster.ask(command, { changes, reads: !changes })).document();
     } catch (error) {
       if (codeOf(error) !== "no_group") throw error;
       return null;

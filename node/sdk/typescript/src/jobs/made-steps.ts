@@ -26,7 +26,7 @@ function endOf(outcome: unknown): Partial<ChildFields> {
   if (outcome instanceof JobLost) return { state: "lost" };
   if (types.isNativeError(outcome)) {
     const [error, error_kind] = described(outcome);
-    return { state: "dead", error, error_kind };
+    return { state: "dead", error, error_cause: error.split("\n")[0], error_kind };
   }
   const { text, base64, content_type } = fieldsOf(encoded(outcome));
   return { state: "done", result: text, result_base64: base64, result_type: content_type };

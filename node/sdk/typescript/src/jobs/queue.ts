@@ -1,6 +1,5 @@
 /** Queues: their settings, their jobs, lanes and schedules. */
 
-import { NO_OLDER_FORM } from "../connection/cluster.js";
 import { codeOf, milliseconds, Refused, WiberError } from "../forms/errors.js";
 import { validating } from "../forms/finality.js";
 import type { ArrivesUnchanged, Json } from "../forms/json.js";
@@ -8,7 +7,6 @@ import { escaped, GROUP, line, refuseOthers, required, settings, word } from "..
 import { allReady, type JobOptions, JsonText, Message } from "../forms/message.js";
 import { type Client, defaultClient } from "../messages/client.js";
 import { pieces, type Stored, store } from "../messages/store.js";
-import * as compat from "./compat.js";
 import { JobHandle } from "./handle.js";
 import type { Job } from "./job.js";
 import { aroundEnqueue, watchesEnqueues } from "./middleware.js";
@@ -270,12 +268,6 @@ export class Queue<Data = unknown, Result = unknown> {
         for (const stored of await store(cluster, piece, false))
           enqueued.push(new JobHandle(cluster, this.name, stored));
       } catch (error) {
-        // Send each half separately, because before log format 5, one duplicate makes the cluster refuse its whole
-        // batch.
-        if (codeOf(error) === "already_stored" && piece.length > 1) {
-          for (const half of [piece.splice(0, piece.length >> 1), piece]) await add(half);
-          return;
-        }
         if (error instanceof Refused && (error.index !== undefined || piece.length === 1))
           error.index = enqueued.length + (error.index ?? 0);
         throw error instanceof WiberError ? Object.assign(error, { enqueued }) : error;
@@ -312,13 +304,11 @@ export class Queue<Data = unknown, Result = unknown> {
   jobs(query: { state: "delayed"; limit?: number }): Promise<DelayedJob[]>;
   jobs(query?: { state?: Exclude<JobState, "delayed">; after?: number; limit?: number }): Promise<ListedJob[]>;
   async jobs(query: { state?: JobState; after?: number; limit?: number } = {}): Promise<(ListedJob | DelayedJob)[]> {
-    const [{ state, limit = 100, after = 0, ...others }, { cluster }] = [query, this.client];
+    const { state, limit = 100, after = 0, ...others } = query;
     if (state !== "delayed") return (await this.#ask<{ jobs: ListedJob[] }>("JOBS", false, settings(query))).jobs;
     refuseOthers(others, "a list of jobs");
     if (after !== 0) throw new RangeError("a delayed job has no offset to list after; raise the limit instead");
-    const found = (await cluster.hasRecords())
-      ? await this.search({ state, limit })
-      : await compat.delayed(cluster, this.name, Number(limit));
+    const found = await this.search({ state, limit });
     return found.map(({ id, key }) => ({ offset: null, state, id, key, attempt: 0, error: null, worker: null }));
   }
 
@@ -358,7 +348,7 @@ export class Queue<Data = unknown, Result = unknown> {
   /** Yields the pages of a search. Yields nothing if the queue does not exist yet. */
   async *#steps(options: object, changes: boolean): AsyncGenerator<Step> {
     const { cluster } = this.client;
-    const asking = { changes, reads: !changes, older: NO_OLDER_FORM, cluster: "" };
+    const asking = { changes, reads: !changes, cluster: "" };
     try {
       for (let next: Step["next"]; next !== null;) {
         const step = (await cluster.ask(line(["SEARCH", this.name], { ...options, next }), asking)).document<Step>();

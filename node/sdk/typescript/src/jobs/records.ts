@@ -197,7 +197,7 @@ export interface JobRef {
  * cluster `current`.
  */
 export function jobArguments({ queue, id, cluster, serial, offset }: JobRef, current: string, beforeId = ""): string {
-  // A job handle from before log format 5 has an offset but no serial number. For a job without a delay, the serial
+  // The answer to `ENQUEUE --sole` has an offset but no serial number. For a job without a delay, the serial
   // number is twice the offset.
   const known = serial ?? (offset && 2 * offset);
   return `${queue} ${beforeId}${id}${known && cluster === current ? ` --serial ${known}` : ""}`;

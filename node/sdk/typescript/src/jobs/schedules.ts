@@ -1,14 +1,12 @@
 /** The schedules of a queue. */
 
 import type { Asker } from "../connection/asker.js";
-import { NO_OLDER_FORM } from "../connection/cluster.js";
 import { crypto } from "../forms/builtins.js";
 import { codeOf, milliseconds, Refused } from "../forms/errors.js";
 import { escaped, headerOptions, label, line, refuseOthers, settings, word } from "../forms/line.js";
 import { log } from "../forms/log.js";
 import { encodedFor, headersOf } from "../forms/message.js";
 import type { Stored } from "../messages/store.js";
-import * as compat from "./compat.js";
 import { camelCased, type JobStatus } from "./records.js";
 
 /** It needs `cron` or `everyMs`. */
@@ -64,7 +62,7 @@ export interface Schedule {
 }
 
 interface Page {
-  schedules: { topic: string; headers: Record<string, string> }[];
+  schedules: object[];
   next_after: string | null;
 }
 
@@ -93,9 +91,9 @@ export class Schedules {
       key: escaped(key, "a key"),
       text: escaped(body || undefined, "the data"),
       ...settings({ zone, every: milliseconds(everyMs), overlap }),
-      ...((await cluster.hasRecords(true))
-        ? { queue, jobName, declared }
-        : await compat.scheduleTarget(cluster, queue, name, jobName)),
+      queue,
+      jobName,
+      declared,
     });
     const answer = await cluster
       .ask(command, { changes: true, needs: [this.declaration], stores: true })
@@ -108,25 +106,20 @@ export class Schedules {
   }
 
   async delete(name: string): Promise<void> {
-    const [{ cluster, queue }, words, final] = [this, ["SCHEDULE", named(name)], ["no_schedule", "no_group"]];
-    const hasRecords = await cluster.hasRecords(true);
+    const command = line(["SCHEDULE", named(name)], { queue: this.queue, delete: true });
+    const final = ["no_schedule", "no_group"];
     try {
-      if (hasRecords || (await compat.scheduleOwner(cluster, name)) === queue) {
-        await cluster.ask(line(words, { queue: hasRecords && queue, delete: true }), { changes: true, final });
-        return;
-      }
+      await this.cluster.ask(command, { changes: true, final });
     } catch (error) {
       if (!final.includes(codeOf(error))) throw error;
     }
-    const owner = (await compat.scheduleOwner(cluster, name)) ?? queue;
-    if (owner !== queue) log.warn(`${queue} has no schedule ${name}, and that of ${owner} stays; unschedule it there`);
   }
 
   async list(): Promise<Schedule[]> {
-    const [hasRecords, all] = [await this.cluster.hasRecords(true), [] as Page["schedules"]];
+    const all: object[] = [];
     try {
       for (let after: string | null | undefined; after !== null;) {
-        const answer = await this.cluster.ask(line(["SCHEDULES"], { queue: hasRecords && this.queue, after }));
+        const answer = await this.cluster.ask(line(["SCHEDULES"], { queue: this.queue, after }));
         const page = answer.document<Page>();
         all.push(...page.schedules);
         after = page.next_after;
@@ -134,12 +127,12 @@ export class Schedules {
     } catch (error) {
       if (codeOf(error) !== "no_group") throw error;
     }
-    return (hasRecords ? all : compat.schedulesOf(this.queue, all)).map(camelCased<Schedule>);
+    return all.map(camelCased<Schedule>);
   }
 
   async steer<T>(name: string, options: object): Promise<T> {
     const command = line(["SCHEDULE", named(name)], { queue: this.queue, ...options });
-    return (await this.cluster.ask(command, { changes: true, older: NO_OLDER_FORM })).document();
+    return (await this.cluster.ask(command, { changes: true })).document();
   }
 
   /** Enqueues a run of the schedule now. A random token ensures that a retried request makes only one run. */

@@ -35,7 +35,7 @@ interface Wait {
   cancelTimeout: (() => void) | undefined;
 }
 
-export function timedOut({ id, queue }: JobRef, known: string): TimedOut {
+function timedOut({ id, queue }: JobRef, known: string): TimedOut {
   return new TimedOut(`the job ${id} of ${queue} has no result yet: ${known}`);
 }
 

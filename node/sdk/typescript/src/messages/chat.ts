@@ -181,12 +181,12 @@ export class Chat {
 
   /** Returns up to 200 of a person's conversations and rooms. The one with the newest message comes first. */
   async conversations(person: string, options: PageOptions = {}): Promise<Page<Conversation>> {
-    return this.#listWithRooms(person, paging(options, cursor));
+    return this.#list(person, { ...paging(options, cursor), rooms: true });
   }
 
   /** Returns one row of a person's list, or `null` if the list lacks `topic`. */
   async conversation(topic: string, person: string): Promise<Conversation | null> {
-    return (await this.#listWithRooms(person, { topic: oneTopic(topic) })).items[0] ?? null;
+    return (await this.#list(person, { topic: oneTopic(topic), rooms: true })).items[0] ?? null;
   }
 
   /**
@@ -409,15 +409,10 @@ export class Chat {
 
   async #eraseRows(command: string): Promise<Omit<Erased, "conversations">> {
     const counts = { rooms: 0, blocks: 0, messages: 0 };
-    try {
-      for (let hasMore = true; hasMore;) {
-        const step = (await this.#change(command)).document<typeof counts & { more: boolean }>();
-        for (const name of ["rooms", "blocks", "messages"] as const) counts[name] += step[name];
-        hasMore = step.more;
-      }
-    } catch (error) {
-      // A cluster before log format 7 has no rooms or blocks.
-      if (!["unknown", "needs_upgrade"].includes(codeOf(error))) throw error;
+    for (let hasMore = true; hasMore;) {
+      const step = (await this.#change(command)).document<typeof counts & { more: boolean }>();
+      for (const name of ["rooms", "blocks", "messages"] as const) counts[name] += step[name];
+      hasMore = step.more;
     }
     return counts;
   }
@@ -446,14 +441,6 @@ export class Chat {
     if (protectedTopic)
       throw new Refused(`delete_denied: ${protectedTopic} is protected against deletion; allow that, and erase again`);
     return deleted.size;
-  }
-
-  #listWithRooms(person: string, options: Record<string, unknown>): Promise<Page<Conversation>> {
-    return this.#list(person, { ...options, rooms: true }).catch((error) => {
-      if (codeOf(error) !== "usage") throw error;
-      // A node of 0.4.0 does not know `--rooms`. Any other mistake is refused again.
-      return this.#list(person, options);
-    });
   }
 
   async #list(person: string, options: Record<string, unknown>): Promise<Page<Conversation>> {

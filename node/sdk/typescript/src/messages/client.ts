@@ -6,7 +6,6 @@ import { Cluster } from "../connection/cluster.js";
 import { shared } from "../forms/copies.js";
 import { milliseconds } from "../forms/errors.js";
 import { line, oneTopic, refuseOthers, required, word } from "../forms/line.js";
-import { log } from "../forms/log.js";
 import { Message, type MessageOptions, StoredRecord } from "../forms/message.js";
 import { store } from "./store.js";
 import { type SubscribeOptions, Subscription } from "./subscription.js";
@@ -51,16 +50,6 @@ function addressOf(text: string): string {
   const [, host, port = "9101"] = /^(\[[\da-f:.]+\]|[\w.-]+)(?::(\d+))?$/i.exec(text.trim()) ?? [];
   if (host && Number(port) > 0 && Number(port) < 65_536) return `${host}:${port}`;
   throw new RangeError(`an address is host:port, such as 127.0.0.1:9101, not "${text}"`);
-}
-
-/**
- * Logs a warning if `topic` looks like `results.<queue>`. Version 0.2.0 stored all results of a queue in that
- * topic, but from log format 5 on, results no longer go there.
- */
-function warnOfResults(topic: string): void {
-  if (!String(topic).startsWith("results.")) return;
-  const advice = "await each result by its job's id, or let the handler publish it to another topic";
-  log.warnOnce(`if ${topic} belongs to a queue, it lacks the results of its jobs from log format 5 on; ${advice}`);
 }
 
 /** A client for one cluster. It connects on first use. An idle client does not keep the process alive. */
@@ -116,7 +105,6 @@ export class Client {
     { start, before, limit = 100, ...others }: { start?: number; before?: number | undefined; limit?: number } = {},
   ): Promise<StoredRecord<Data>[]> {
     refuseOthers(others, "a read");
-    warnOfResults(topic);
     if (start !== undefined && before !== undefined) {
       throw new TypeError("a read goes forwards from `start` or backwards from `before`; pass only one");
     }
@@ -135,7 +123,6 @@ export class Client {
 
   /** Returns the values of all keys. */
   async table<Data = unknown>(topic: string): Promise<Map<string, StoredRecord<Data>>> {
-    warnOfResults(topic);
     const values = new Map<string, StoredRecord<Data>>();
     for (let from: number | undefined, cluster = ""; ; cluster = this.cluster.id) {
       const page = await this.cluster.ask(line(["READ", oneTopic(topic)], { table: true, limit: 1_000, from }), {
@@ -153,7 +140,6 @@ export class Client {
   /** Follows a topic or a pattern, through failovers. It keeps the process alive until it is closed. */
   async subscribe<Data = unknown>(topic: string, options: SubscribeOptions = {}): Promise<Subscription<Data>> {
     refuseWhileCapturing();
-    if (options.key === undefined) warnOfResults(topic);
     return new Subscription<Data>(this.cluster, word(topic, "a topic"), options).start();
   }
 

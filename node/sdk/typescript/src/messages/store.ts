@@ -1,6 +1,5 @@
 /** Stores messages and jobs, alone or in batches. */
 
-import type { Request } from "../connection/asker.js";
 import { capturing } from "../connection/capture.js";
 import type { Cluster } from "../connection/cluster.js";
 import { OutcomeUnknown } from "../forms/errors.js";
@@ -36,16 +35,6 @@ function storedOf(text: string, sentId: string, isOwnId: boolean): Stored {
 }
 
 /**
- * Builds a request from the command `first`, followed by one `PUBLISH` per message. Returns `undefined` if a job
- * has options that need log format 5.
- */
-export function published(first: string, messages: Message[], ids: string[] = []): Request | undefined {
-  if (messages.some((of) => of.terms !== "")) return undefined;
-  const parts = messages.map((of, at) => of.encode(ids[at] ?? of.id, true));
-  return [joined(first, parts), messages.length + (first ? 1 : 0)];
-}
-
-/**
  * Stores the messages in one commit. With `refusesDuplicates`, the whole batch is refused if a job's id is already
  * known.
  */
@@ -60,14 +49,13 @@ export async function store(cluster: Cluster, messages: Message[], refusesDuplic
   const first = ids.length > 1 ? `BATCH ${ids.length}\n` : "";
   const count = ids.length + (first ? 1 : 0);
   const isSole = (of: Message) => refusesDuplicates && of.id !== undefined && of.terms === "";
-  const parts = messages.map((of, at) => of.encode(ids[at], false, isSole(of)));
+  const parts = messages.map((of, at) => of.encode(ids[at], isSole(of)));
   try {
     const { lines } = await cluster.ask(joined(first, parts), {
       count,
       changes: true,
       needs: messages.map((of) => of.declaration),
       stores: true,
-      older: () => published(first, messages, ids),
     });
     return ids.map((id, at) => storedOf(lines[first ? at + 1 : at] ?? "", id, messages[at]?.id === undefined));
   } catch (error) {

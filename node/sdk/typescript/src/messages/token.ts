@@ -7,7 +7,7 @@ import { checkedNames } from "../forms/line.js";
 
 /** The calls of the users' port that a token must name. */
 export type UserCall = "participants" | "leave" | "block" | "unblock" | "delete";
-/** The same for the calls that need log format 8. */
+/** More calls of the users' port that a token must name. */
 export type FurtherCall = "edit" | "react" | "set" | "blocks" | "report";
 
 /** @internal */
@@ -33,7 +33,7 @@ export interface UserTokenOptions {
   claims?: Record<string, unknown>;
 }
 
-/** Like `UserTokenOptions`, whose released type of `calls` cannot grow. */
+/** Like `UserTokenOptions`, but `calls` can also name a `FurtherCall`. */
 export interface FurtherTokenOptions extends Omit<UserTokenOptions, "calls"> {
   /** The further calls that the user may make. The default is none. */
   calls?: readonly (UserCall | FurtherCall)[];

@@ -45,7 +45,7 @@ export class DeliveryConfirmer {
 
   /**
    * Tells the node that the delivered jobs have arrived. Await the result before starting a handler, because the
-   * handler could block the event loop. Older nodes refuse the command, which is harmless.
+   * handler could block the event loop.
    */
   confirm(): Promise<void> | undefined {
     const nowMs = performance.now();

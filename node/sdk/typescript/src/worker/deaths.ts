@@ -1,9 +1,8 @@
 /** Reports the last failure of a job: to the log, to Sentry, and to the program's hooks. */
 
-import type { Asker } from "../connection/asker.js";
 import { inFreshContext, reportToSentry } from "../forms/context.js";
 import { asError, described } from "../forms/describe.js";
-import { codeOf, JobCrashed } from "../forms/errors.js";
+import { JobCrashed } from "../forms/errors.js";
 import { line } from "../forms/line.js";
 import { log } from "../forms/log.js";
 import type { Fields } from "../forms/message.js";
@@ -58,33 +57,20 @@ export async function reportCrashes(context: WorkerContext, queue: string): Prom
   const cluster = context.cluster.until(stopping);
   while (!stopping.isSet) {
     try {
-      const crashed = await stopping.race(nextCrashed(context, cluster, queue));
+      // Mark `CRASHED` as a read. A failed write makes the client ask the cluster to revoke the connection, which is
+      // needless here: `CRASHED` only asks for a crashed job, and a lost or repeated answer does no harm.
+      const answer = await stopping.race(cluster.ask(line(["CRASHED", queue]), { reads: true }));
+      const crashed = answer?.document<Crashed | null>();
       if (crashed) {
         await inFreshContext(() => reportCrash(context, crashed));
         await cluster.ask(line(["CRASHED", queue], { reported: crashed.ticket }), { reads: true });
         continue;
       }
     } catch (error) {
-      if (codeOf(error) !== "unknown") log.info(`cannot ask for the crashed jobs of ${queue}: ${error}`);
+      log.info(`cannot ask for the crashed jobs of ${queue}: ${error}`);
     }
     await stopping.wait(CRASH_POLL_MS);
   }
-}
-
-async function nextCrashed(context: WorkerContext, cluster: Asker, queue: string): Promise<Crashed | null> {
-  await loadMaxDeliveries(context, cluster, queue);
-  // Mark `CRASHED` as a read. A failed write makes the client ask the cluster to revoke the connection, which is
-  // needless here: `CRASHED` only asks for a crashed job, and a lost or repeated answer does no harm.
-  return context.cluster.isOlder ? null : (await cluster.ask(line(["CRASHED", queue]), { reads: true })).document();
-}
-
-/**
- * Reads the queue's maximum number of attempts. Before log format 5, some nodes do not mark a job's last attempt,
- * so the worker needs the maximum to recognise that attempt.
- */
-export async function loadMaxDeliveries(context: WorkerContext, cluster: Asker, name: string): Promise<void> {
-  const listed = (await cluster.hasRecords()) ? undefined : await cluster.ask(line(["QUEUES"], { name }));
-  context.maxDeliveries = listed?.document<{ max_deliveries: number }[]>()[0]?.max_deliveries;
 }
 
 function reportCrash(context: WorkerContext, { record, deliveries, reason }: Crashed): Promise<void> {

@@ -3,7 +3,6 @@
  * outcome to the cluster.
  */
 
-import type { AskOptions } from "../connection/asker.js";
 import type { Connection } from "../connection/connection.js";
 import { performance } from "../forms/builtins.js";
 import { inFreshContext } from "../forms/context.js";
@@ -24,11 +23,10 @@ import {
 import { finalityOf } from "../forms/finality.js";
 import { escaped, GROUP, line } from "../forms/line.js";
 import { log } from "../forms/log.js";
-import { allReady, type Fields, JOB_NAME, joined, MAX_BATCH, type Message, RESULT_TTL } from "../forms/message.js";
+import { allReady, type Fields, JOB_NAME, joined, type Message } from "../forms/message.js";
 import { after, Latch, sleep } from "../forms/time.js";
 import { inConsumerSpan } from "../forms/tracing.js";
 import { Batch } from "../jobs/batch.js";
-import * as compat from "../jobs/compat.js";
 import { Job, type Run, titleOf } from "../jobs/job.js";
 import { aroundAttempt } from "../jobs/middleware.js";
 import { Steps } from "../jobs/steps.js";
@@ -108,8 +106,9 @@ export class Lease implements Run {
     const { last, delivery, headers } = this.delivery;
     if (last || headers?.["job-max-deliveries"]) return last === true;
     // The job has no attempt limit of its own, for example because a schedule or another program enqueued it. Use the
-    // task's or the queue's limit.
-    return [this.#route, this.context].some(({ maxDeliveries }) => maxDeliveries && delivery >= maxDeliveries);
+    // task's limit.
+    const { maxDeliveries } = this.#route;
+    return Boolean(maxDeliveries && delivery >= maxDeliveries);
   }
 
   get isRunning(): boolean {
@@ -122,10 +121,7 @@ export class Lease implements Run {
   }
 
   add(message: Message): void {
-    // Before log format 5, a job's result is an extra message in the batch that finishes the job. Reserve one slot of
-    // the batch for the result.
-    const maxCount = MAX_BATCH - Number(this.context.cluster.isOlder && RESULT_TTL in this.#job.headers);
-    this.#batch ??= new Batch("the end of a job", this.context.maxMessageBytes, maxCount);
+    this.#batch ??= new Batch("the end of a job", this.context.maxMessageBytes);
     if (this.#running) {
       const batch = this.#steps?.batch ?? this.#batch;
       const part = { message, id: message.id };
@@ -375,7 +371,6 @@ export class Lease implements Run {
       return { error };
     }
     const result = resultOf(this.#job, this.#route.isTask, value);
-    let older: compat.Finish | undefined;
     for (let waitsSince = 0; ;) {
       const [{ receipt, topic }, further] = [this.delivery, this.#batch?.messages ?? []];
       try {
@@ -385,10 +380,6 @@ export class Lease implements Run {
           needs: further.map((of) => of.declaration),
           stores: further.length > 0,
           until: this.context.givingUp,
-          older: () => {
-            older ??= new compat.Finish(this.delivery, result);
-            return older.request(receipt, further);
-          },
         });
         return undefined;
       } catch (error) {
@@ -398,7 +389,7 @@ export class Lease implements Run {
           log.info(`${this.title} was ended before this answer, or belongs to another worker: ${text}`);
           return undefined;
         }
-        if (isOver || older?.dropsResult(error as Error)) continue;
+        if (isOver) continue;
         if (leaveOut(this.title, this.#batch?.parts ?? [], error)) continue;
         if (isPermanentFailure(error)) return { error: new Reject(`its messages were refused: ${text}`) };
         if (code !== "outage" && !affectsAllJobs(error)) return { error };
@@ -430,35 +421,28 @@ export class Lease implements Run {
     const wishedMs = !isDead && (error instanceof Defer || error instanceof Retry) ? error.delayMs : undefined;
     const delay = wishedMs && Math.min(wishedMs, MAX_DELAY_MS);
     if (delay !== wishedMs) log.warn(`${this.title} waits for 30 days, the longest delay, and not for ${wishedMs} ms`);
-    const [{ delivery }, asking] = [this, { until: this.context.givingUp } as AskOptions];
+    const { delivery } = this;
     const { receipt } = delivery;
     if (error instanceof Defer) {
       const scope = error.scope.replace("queue", "group");
-      return this.#answer(line(["DEFER", topic, GROUP], { receipt, delay, scope }), asking);
+      return this.#answer(line(["DEFER", topic, GROUP], { receipt, delay, scope }));
     }
     const [text, kind] = described(error);
     const isOverTaskLimit = isDead && !delivery.last && this.#route.maxDeliveries !== undefined;
     const reject = isFinal || isOverTaskLimit;
     if (!isDead) log.warn(`${this.title} has failed in attempt ${attempt}: ${text}`);
     const options = { receipt, error: escaped(text, "an error"), kind: escaped(kind, "a kind"), delay, reject };
-    asking.older = () => compat.failure(delivery, text, reject, delay);
-    try {
-      await this.#answer(line(["FAIL", topic], { ...options, join: escaped(join, "a name") }), asking);
-    } catch (refusal) {
-      // An older node refuses the option `join`, so send `FAIL` again without it.
-      if (!(join && codeOf(refusal) === "usage")) throw refusal;
-      await this.#answer(line(["FAIL", topic], options), asking);
-    }
+    await this.#answer(line(["FAIL", topic], { ...options, join: escaped(join, "a name") }));
   }
 
   /**
    * Sends an answer, and keeps retrying during an outage. If the answer were dropped, the node would keep the job
    * assigned to this worker for `maxRunMs`.
    */
-  async #answer(command: string, asking: AskOptions): Promise<void> {
+  async #answer(command: string): Promise<void> {
     for (;;) {
       try {
-        return void (await this.context.cluster.ask(command, asking));
+        return void (await this.context.cluster.ask(command, { until: this.context.givingUp }));
       } catch (failure) {
         if (!(failure instanceof Unavailable) || this.via.closed.isSet || this.context.stopping.isSet) throw failure;
       }

@@ -9,7 +9,7 @@ import type { Part } from "../jobs/batch.js";
 
 export const FULL_DISK = "disk is full";
 const TAKEN = /^(id_conflict|already_stored|step_refused another message has the id)/;
-const NO_ROOM = /^(topic_full|too_many|needs_|no_group|step_refused the open and dead jobs of the cluster)/;
+const NO_ROOM = /^(topic_full|too_many|no_group|step_refused the open and dead jobs of the cluster)/;
 
 export function isIdTaken(error: unknown): boolean {
   return error instanceof Refused && TAKEN.test(error.message);

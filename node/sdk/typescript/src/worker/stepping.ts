@@ -5,7 +5,7 @@
  * mistake the error for a failure of the step's function.
  */
 
-import { type Cluster, NO_OLDER_FORM, needsUpgrade } from "../connection/cluster.js";
+import type { Cluster } from "../connection/cluster.js";
 import { NodeFailed } from "../connection/connection.js";
 import {
   codeOf,
@@ -28,7 +28,6 @@ import type { ReadChildren } from "../jobs/children.js";
 import { Reporter } from "../jobs/progress.js";
 import { allSteps, type JobProgress, type ListedStep, type StepFields } from "../jobs/records.js";
 import { keyOf, type Piece, type StepStore } from "../jobs/step-store.js";
-import { warnOfDroppedSuccessor } from "./exclusion.js";
 import { affectsAllJobs, endsDelivery, FULL_DISK, isIdTaken, leaveOut, repeatsId } from "./refusals.js";
 import type { WorkerContext } from "./worker-context.js";
 
@@ -42,9 +41,6 @@ const PAUSE_MS = 500;
  * message. A lagging node does not know which, but a later answer might. After the last try, the refusal is final.
  */
 const MAX_DUPLICATE_ID_TRIES = 5;
-const STAY_FORMAT = 6;
-/** The clusters where every node supports `STEP --stay`. */
-const clustersSupportingStay = new WeakSet<Cluster>();
 
 /** The part of a job's lease that its steps use. `Lease` describes the members. */
 interface StepLease {
@@ -116,8 +112,6 @@ export class ClusterStepStore implements StepStore {
   }
 
   async #load(): Promise<Map<string, StepFields>> {
-    const { cluster, givingUp } = this.context;
-    if (!(await this.#repeat(() => cluster.hasRecords(true, givingUp)))) throw needsUpgrade("a step, a wait or a join");
     const steps = this.lease.delivery.steps ? await this.#steps() : [];
     return new Map(steps.filter(({ state }) => state !== "early").map((step) => [keyOf(step.kind, step.name), step]));
   }
@@ -138,8 +132,8 @@ export class ClusterStepStore implements StepStore {
    * or throws a final error. An ordinary error would cause another attempt, which would run the function again.
    */
   async #store(name: string, options: string, parts: Part[], body: Encoded[1]): Promise<string> {
-    const [{ lease, context }, title] = [this, `the step ${name} of ${this.title}`];
-    await warnOfDroppedSuccessor(context.cluster.until(context.givingUp), lease.delivery, title, parts);
+    const { lease } = this;
+    const title = `the step ${name} of ${this.title}`;
     for (let unclear = 0; ;) {
       try {
         return await this.#write(options, parts, body);
@@ -204,18 +198,13 @@ export class ClusterStepStore implements StepStore {
    * job could release the name and the key while the handler's `finally` blocks still run.
    */
   async #maySleep(name: string, options: string, parts: Part[], again = options): Promise<void> {
-    const [{ lease }, { cluster }] = [this, this.context];
-    if (
-      !clustersSupportingStay.has(cluster) &&
-      (await this.#repeat(() => this.#ask<number>("FORMAT\n"))) >= STAY_FORMAT
-    )
-      clustersSupportingStay.add(cluster);
+    const { lease } = this;
     // From now on, treat a redelivery of this job as a new run, not as a new receipt for this one. The job can fall
     // asleep, wake and be redelivered before the answer below arrives.
     lease.acceptsRedelivery = false;
     lease.watch();
     try {
-      const answer = await this.#write(clustersSupportingStay.has(cluster) ? `${options} --stay` : options, parts);
+      const answer = await this.#write(`${options} --stay`, parts);
       if (answer === "leaving") this.postponed = again;
       if (answer === "leaving" || answer === "sleeping") throw this.#leave(new Sleeping(name));
     } finally {
@@ -240,9 +229,6 @@ export class ClusterStepStore implements StepStore {
       try {
         return await this.reporter.along((progress) => this.#send(options + progress, parts, body));
       } catch (error) {
-        // A syntax error can mean that the node does not know `--stay`, for example after a restore to older nodes. So
-        // stop assuming that the cluster supports it.
-        if (codeOf(error) === "usage") clustersSupportingStay.delete(this.context.cluster);
         if (codeOf(error) === "other_children") throw this.#leave(error as Refused);
         if (body === undefined && isIdTaken(error) && repeatsId(this.lease.delivery, parts))
           throw final(error as Refused);
@@ -264,7 +250,7 @@ export class ClusterStepStore implements StepStore {
     const messages = parts.map(({ message, id }) => message.encode(id));
     const commands = joined(framed(words + option("with", parts.length || undefined), body), messages);
     const needs = [...new Set(parts.map(({ message }) => message.declaration))];
-    const asking = { needs, stores: parts.length > 0, until: this.context.givingUp, older: NO_OLDER_FORM, failsAt };
+    const asking = { needs, stores: parts.length > 0, until: this.context.givingUp, failsAt };
     return (await this.context.cluster.ask(commands, asking)).document();
   }
 

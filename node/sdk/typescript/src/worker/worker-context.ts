@@ -11,11 +11,6 @@ export interface WorkerContext {
   routeOf(name: string | undefined): Route;
   onDead: DeadHook | undefined;
   maxRunMs: number;
-  /**
-   * The queue's maximum number of attempts. Set only on older clusters, where some nodes do not mark a job's last
-   * attempt.
-   */
-  maxDeliveries: number | undefined;
   maxMessageBytes: number;
   permits: Semaphore;
   /**

@@ -15,7 +15,7 @@ import { Queue } from "../jobs/queue.js";
 import { type ScheduleOptions, Schedules } from "../jobs/schedules.js";
 import { type AnyTask, checkHook } from "../jobs/task.js";
 import { DeliveryConfirmer } from "./contact.js";
-import { loadMaxDeliveries, reportCrashes } from "./deaths.js";
+import { reportCrashes } from "./deaths.js";
 import { Lease } from "./lease.js";
 import { routesOf } from "./routes.js";
 import { register, running, unregister } from "./signals.js";
@@ -125,10 +125,7 @@ export class Worker<Data = unknown, Result = unknown> {
   #mustRejoin = false;
   /** For each stuck handler, a function that stops waiting for that handler. */
   readonly #stuck = new Set<() => void>();
-  /**
-   * The cluster's id when the worker last set its schedules, and whether that cluster had log format 5. If either
-   * changes, the worker sets the schedules again.
-   */
+  /** The cluster's id when the worker last set its schedules. If it changes, the worker sets them again. */
   #scheduledIn = "";
   #watch: NodeJS.Timeout | undefined;
 
@@ -169,7 +166,6 @@ export class Worker<Data = unknown, Result = unknown> {
       routeOf: (job) => (job && named.get(job)) || other,
       onDead: checkHook(onDead),
       maxRunMs: milliseconds(maxRunMs),
-      maxDeliveries: undefined,
       maxMessageBytes: LARGEST_MESSAGE_BYTES,
       // Limit the concurrency in the worker too, and not only in the cluster. After a reconnect, the node does not
       // count the jobs that are still running from before.
@@ -272,8 +268,7 @@ export class Worker<Data = unknown, Result = unknown> {
   async #stayJoined(): Promise<void> {
     const [{ cluster, stopping }, queue] = [this.#context, this.#queue];
     const attempt = async () => {
-      await cluster.declarations.ensure(queue.declaration, undefined, stopping);
-      await loadMaxDeliveries(this.#context, cluster.until(stopping), queue.name);
+      await cluster.declarations.ensure(queue.declaration, stopping);
       if (this.#schedules.size > 0) await this.#schedule();
       await cluster.retry(this.#beMember.bind(this, cluster.id), stopping);
     };
@@ -302,8 +297,8 @@ export class Worker<Data = unknown, Result = unknown> {
   /**
    * Stores the worker's schedules in the cluster.
    *
-   * Sets all of them at the worker's start, and again if the cluster's id or its support for log format 5 changes.
-   * At other times sets only the missing ones, so that a newer worker's changes are not overwritten.
+   * Sets all of them at the worker's start, and again if the cluster's id changes. At other times sets only the
+   * missing ones, so that a newer worker's changes are not overwritten.
    */
   async #schedule(): Promise<void> {
     const { name, declaration } = this.#queue;
@@ -311,8 +306,7 @@ export class Worker<Data = unknown, Result = unknown> {
     const schedules = new Schedules(cluster, name, declaration);
     try {
       const existing = this.#hasJoined ? (await schedules.list()).map((schedule) => schedule.name) : [];
-      const hasRecords = await cluster.hasRecords();
-      const current = `${this.cluster.id} ${hasRecords}`;
+      const current = this.cluster.id;
       for (const [schedule, options] of this.#schedules)
         if (!existing.includes(schedule) || this.#scheduledIn !== current) await schedules.set(schedule, options, true);
       this.#scheduledIn = current;
@@ -392,13 +386,10 @@ export class Worker<Data = unknown, Result = unknown> {
     }
   }
 
-  /**
-   * Tells the node about this worker, and learns the maximum message size. A node that is too old does not report
-   * the size.
-   */
+  /** Tells the node about this worker, and learns the maximum message size. */
   async #introduce(connection: Connection): Promise<void> {
-    const limits = (await connection.askIfKnown(this.#introduction))?.document<{ max_message_bytes?: number }>();
-    this.#context.maxMessageBytes = limits?.max_message_bytes ?? LARGEST_MESSAGE_BYTES;
+    const limits = (await connection.ask(this.#introduction)).document<{ max_message_bytes: number }>();
+    this.#context.maxMessageBytes = limits.max_message_bytes;
   }
 
   /**

@@ -8,7 +8,7 @@
  * order of commits.
  */
 
-import { type Cluster, NO_OLDER_FORM } from "../../connection/cluster.js";
+import type { Cluster } from "../../connection/cluster.js";
 import { codeOf, Denied, OutcomeUnknown, Refused, WiberError } from "../../forms/errors.js";
 import { line, required } from "../../forms/line.js";
 import { type Commands, framed, joined, RESULT_TTL } from "../../forms/message.js";
@@ -56,16 +56,15 @@ export function isWellFormed(row: Row): boolean {
   );
 }
 
-function commandOf(row: Row, verb: string): Commands {
+function commandOf(row: Row): Commands {
   // Replace `--delay` with an `--at` date, counted from when the row was inserted. Every retry then sends the same
   // date, so the cluster can recognise the retry as a duplicate.
   let options = row.options.replace(
     DELAY,
     (_, ms) => ` --at ${((Number(row.created) + Number(ms)) / 1000).toFixed(3)}`,
   );
-  if (verb === "ENQUEUE")
-    options += row.terms + (options.includes(` --header ${RESULT_TTL}=`) ? "" : " --keep-result 0");
-  return framed(`${verb} ${row.queue} ${row.body.length} --id ${row.id}${options}`, row.body);
+  options += row.terms + (options.includes(` --header ${RESULT_TTL}=`) ? "" : " --keep-result 0");
+  return framed(`ENQUEUE ${row.queue} ${row.body.length} --id ${row.id}${options}`, row.body);
 }
 
 export class Position {
@@ -118,18 +117,13 @@ export class Position {
   async advance(rows: Row[]): Promise<void> {
     const [value, count] = [JSON.stringify({ rows: listed(rows) }), rows.length + 2];
     const publish = line(["PUBLISH", TOPIC, value.length], { key: this.#key, expectKey: this.#offset });
-    const commands = (verb: string) =>
-      joined(
-        `BATCH ${rows.length + 1}\n${publish}${value}\n`,
-        rows.map((row) => commandOf(row, verb)),
-      );
+    const commands = joined(`BATCH ${rows.length + 1}\n${publish}${value}\n`, rows.map(commandOf));
     try {
-      const { lines } = await this.cluster.ask(commands("ENQUEUE"), {
+      const { lines } = await this.cluster.ask(commands, {
         count,
         needs: [...new Set(rows.map((row) => `${row.declaration}\n`))],
         cluster: this.clusterId,
         stores: true,
-        older: () => (rows.some((row) => row.terms) ? undefined : [commands("PUBLISH"), count]),
       });
       this.#offset = Number(lines[1]?.split(" ")[3]);
     } catch (error) {
@@ -148,11 +142,11 @@ export class Position {
     // The conflict may really be a duplicate. Two rows with the same id, data and delay get different `--at` dates, so
     // the cluster sees them as different. Fetch the existing job, and compare the data here.
     try {
-      const answer = await this.cluster.ask(line(["JOB", row.queue, row.id]), { reads: true, older: NO_OLDER_FORM });
+      const answer = await this.cluster.ask(line(["JOB", row.queue, row.id]), { reads: true });
       const text = answer.document<{ text?: string | null } | null>()?.text;
       return typeof text === "string" && Buffer.from(text).equals(row.body);
     } catch (other) {
-      if (!["forbidden", "needs_upgrade"].includes(codeOf(other))) throw other;
+      if (codeOf(other) !== "forbidden") throw other;
       return false;
     }
   }

@@ -25,7 +25,7 @@ const [CHECK_MS, PAUSE_MS, STOP_MS, BEHIND_MS] = [5_000, 1_000, 5_000, 30_000];
  * Matches the error codes that no retry can fix. If a row is refused with a different code, the relay pauses that
  * row's queue.
  */
-const PERMANENT = /^(too_large|usage|n_must_be_int|needs_upgrade|id_\w+|bad_\w+|\w+_mismatch)$/;
+const PERMANENT = /^(too_large|usage|n_must_be_int|id_\w+|bad_\w+|\w+_mismatch)$/;
 
 /** The outbox belongs to one cluster, but the client is connected to another. */
 class OtherCluster extends WiberError {}

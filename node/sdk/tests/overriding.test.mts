@@ -1,13 +1,9 @@
-/**
- * Tests that programs written for version 0.2.0 either still work or get a warning. `test_older_programs.py` tests
- * the same for Python.
- */
+/** Tests that the library calls the methods that a program overrides. `test_overriding.py` tests the same for Python. */
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { Client, type JobOptions, type Message, Queue, use } from "wiber";
 import { temporaryCluster } from "wiber/testing";
-import { isOlder, logged } from "./support.mjs";
 
 const cluster = await temporaryCluster();
 after(() => cluster.stop());
@@ -31,7 +27,7 @@ test("enqueue calls overridden methods, and the middleware surrounds the commit 
   assert.deepEqual(calls, ["batch", "acme", false, "batch", "acme", true]);
 });
 
-test("a task's enqueue keeps its data from an overridden message", { skip: isOlder }, async () => {
+test("a task's enqueue keeps its data from an overridden message", async () => {
   class Wrapping extends Queue {
     override message(data: unknown, options?: JobOptions) {
       return super.message({ data }, options);
@@ -39,13 +35,4 @@ test("a task's enqueue keeps its data from an overridden message", { skip: isOld
   }
   const job = await new Wrapping("wrapping").task("task", (_: number) => {}).enqueue(1);
   assert.equal((await job.get())?.data, 1);
-});
-
-test("what has changed warns", async () => {
-  const [lines, queue] = [logged(), new Queue("own")];
-  await queue.schedule("nightly", { everyMs: 3_600_000 });
-  await new Queue("other").unschedule("nightly");
-  await queue.client.read("results.own");
-  assert.match(lines.join(), /that of own stays.*lacks the results/);
-  assert.equal((await queue.schedules()).length, 1);
 });

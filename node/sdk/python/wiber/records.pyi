@@ -1,3 +1,0 @@
-# The path of this module in 0.4.0. See `released.py`.
-from .forms.records import *
-from .forms.records import _JobFacts as _JobFacts

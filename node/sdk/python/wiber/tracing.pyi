@@ -1,2 +1,0 @@
-# The path of this module in 0.4.0. See `released.py`.
-from .forms.tracing import *
