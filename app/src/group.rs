@@ -31,12 +31,10 @@ use leptos::prelude::*;
 use wiber_api::words::percent_encode;
 use wiber_protocol::{
     group_report::{GroupReport, TopicGroups, nats_consumer},
-    job::JOBS_FORMAT,
     jobs::QUEUE_GROUP,
 };
 
 use crate::{
-    live::use_live,
     markup::Markup,
     pages,
     reactive::memo,
@@ -60,8 +58,6 @@ pub use self::{
 pub struct Groups {
     topic: Memo<String>,
     report: Loaded<TopicGroups>,
-    /// Whether the cluster keeps the details (state, attempts, result) of its queues' jobs.
-    has_records: Memo<bool>,
 }
 
 pub fn use_groups(topic: Memo<String>) -> Groups {
@@ -86,7 +82,7 @@ impl Groups {
 
     /// Returns the link to the page of a message's job, or an empty string if the message has no job page.
     pub fn job_href(self, offset: u64) -> String {
-        let has_page = self.has_records.get() && !self.queue_href().is_empty();
+        let has_page = !self.queue_href().is_empty();
         crate::ui::parts::text_if(has_page, pages::job_at(&self.topic.get(), offset))
     }
 
@@ -107,22 +103,7 @@ impl Groups {
                 query.unwrap_or_default()
             )
         });
-        let live = use_live();
-        // Whether the cluster's log format supports job records. Once true, it stays true, because the format never
-        // decreases. So the page does not flicker when, for a moment, no node reports its format.
-        let has_records = Memo::new(move |before: Option<&bool>| {
-            before == Some(&true)
-                || live
-                    .nodes()
-                    .iter()
-                    .flat_map(|node| &node.status)
-                    .any(|status| status.log_format >= Some(JOBS_FORMAT))
-        });
-        Self {
-            topic,
-            report,
-            has_records,
-        }
+        Self { topic, report }
     }
 
     /// Calls `read` with the report. Returns the default value while there is no report.
@@ -184,14 +165,10 @@ impl Group {
         *self.name.read() == QUEUE_GROUP
     }
 
-    fn has_records(self) -> bool {
-        self.is_queue() && self.all.has_records.get()
-    }
-
     /// Returns the link to a job's page. If the cluster keeps no details of jobs, links to the page of the job's
     /// message instead.
     fn job_href(self, offset: u64) -> String {
-        let page = if self.has_records() {
+        let page = if self.is_queue() {
             pages::job_at
         } else {
             pages::record

@@ -72,7 +72,7 @@ fn state(queue: &QueueRow) -> Markup {
     markup!("<span class=q>{words}</span>"; words)
 }
 
-fn row(queue: &QueueRow, has_records: bool) -> Row {
+fn row(queue: &QueueRow) -> Row {
     let (name, page) = (&queue.name, pages::queue(&queue.name));
     let count = |count, word: &str, href: String, is_bad: bool| match count {
         0 => Markup::from_part(&NONE),
@@ -84,11 +84,7 @@ fn row(queue: &QueueRow, has_records: bool) -> Row {
     let mut cells = vec![anchor(&page, name), state(queue)];
     cells.extend(COLUMNS.iter().filter_map(|(_, word)| {
         let state = JobStatus::named(word)?;
-        let href = if state == JobStatus::Delayed && !has_records {
-            pages::topic(name) + "?tab=delayed"
-        } else {
-            format!("{page}?state={word}")
-        };
+        let href = format!("{page}?state={word}");
         Some(count(queue.counts.of(state), word, href, is_problem_state(state)))
     }));
     let word = if queue.workers == 1 { "worker" } else { "workers" };
@@ -135,12 +131,11 @@ fn lede(list: Loaded<QueueList>) -> AnyView {
     let gloss = memo(move || {
         list.read(|list| match list.all.count {
             0 => "A queue hands each job to one worker, and tries again if that fails.",
-            _ if list.has_records => "",
-            _ => "Jobs get pages, a search and figures by name once the cluster is in log format 5: run wiber switch-format.",
+            _ => "",
         })
         .to_owned()
     });
-    let is_short = move || !list.read(|list| list.has_records && list.queues.len() > MAX_SHORT_LIST_QUEUES);
+    let is_short = move || !list.read(|list| list.queues.len() > MAX_SHORT_LIST_QUEUES);
     view! {
         <div class="lede">
             <h1>{title}{clauses}</h1>
@@ -168,14 +163,7 @@ fn first_steps() -> AnyView {
 }
 
 fn table(list: Loaded<QueueList>, filter: Memo<String>, from: Memo<u64>) -> AnyView {
-    let rows: Memo<Vec<Row>> = memo(move || {
-        list.read(|list| {
-            list.queues
-                .iter()
-                .map(|queue| row(queue, list.has_records))
-                .collect()
-        })
-    });
+    let rows: Memo<Vec<Row>> = memo(move || list.read(|list| list.queues.iter().map(row).collect()));
     let (end, matching) = (
         move || from.get() + rows.read().len() as u64,
         move || list.read(|list| list.matching),
@@ -248,29 +236,20 @@ pub fn QueuesPage() -> impl IntoView {
             from.get()
         )
     });
-    let shape = memo(move || list.read(|list| Some((list.all.count > 0, list.has_records))));
+    let shape = memo(move || list.read(|list| Some(list.all.count > 0)));
     let content = move || {
         let shape = shape.get();
         untrack(|| match shape {
             None => Vec::new(),
-            Some((false, _)) => vec![first_steps()],
-            Some((true, false)) => vec![table(list, filter, from)],
-            Some((true, true)) => vec![
+            Some(false) => vec![first_steps()],
+            Some(true) => vec![
                 SearchField().into_any(),
                 table(list, filter, from),
                 view! { <div id="slow-jobs"><Slowest /></div> }.into_any(),
             ],
         })
     };
-    let names = memo(move || {
-        list.read(|list| {
-            list.queues
-                .iter()
-                .filter(|_| list.has_records)
-                .map(|queue| queue.name.clone())
-                .collect()
-        })
-    });
+    let names = memo(move || list.read(|list| list.queues.iter().map(|queue| queue.name.clone()).collect()));
     view! {
         <Title text="Queues · Wiber" />
         <div class="queues-page">

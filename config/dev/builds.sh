@@ -46,6 +46,20 @@ build_release() {
 build_typescript() { (cd node/sdk && node_modules/.bin/tsc --project typescript && node_modules/.bin/tsc); }
 
 package() {
+  case "$*" in
+    "") optimised_packages ;;
+    --quick) quick_packages ;;
+    *) refuse "package takes only --quick" ;;
+  esac
+}
+
+quick_packages() {
+  need_npm node/sdk
+  build_programs
+  step package "Making the packages for pip and npm" make_packages --libraries
+}
+
+optimised_packages() {
   need_rust
   find_old_glibc
   need_npm node/sdk
@@ -59,9 +73,11 @@ package() {
   try_packages
 }
 
+# make_packages [--libraries]
+# shellcheck disable=SC2120 # `step` passes it.
 make_packages() {
   rm -rf node/sdk/typescript/dist
-  node/sdk/node_modules/.bin/tsc --project node/sdk/typescript && node/package/build
+  node/sdk/node_modules/.bin/tsc --project node/sdk/typescript && node/package/build "$@"
 }
 
 # try_packages [FURTHER-TESTS]

@@ -14,7 +14,7 @@ test_lints() {
   # Run these beside the other lints, which use only one processor. With little memory, they take turns.
   [ "$compilers" -lt 4 ] || ahead clippy clippy
   # With the page's folder and profile, the lints and the page share their compiled macros and build scripts.
-  ahead wasm_clippy for_wasm clippy -p wiber-frontend --profile wasm-release --config end2end/wasm/config.toml
+  ahead wasm_clippy for_wasm clippy -p wiber-frontend --profile wasm-dev --config end2end/wasm/config.toml
   check_without_compiling
   need_library_tools
   need_nats_server

@@ -3,7 +3,7 @@
 # `test_a_b`.
 
 # The parts that `--all` runs in addition to `main`.
-further_parts="lints more simulation lessons slow-rust slow-browser wasm packages slow-libraries site live nats backups machines"
+further_parts="lints more simulation lessons slow-rust slow-browser wasm page-size packages slow-libraries site live nats backups machines"
 # Each of these parts runs the tests of one component, for a developer who works on it. The other parts already include
 # these tests.
 component_parts="node gateway page libraries"
@@ -14,7 +14,7 @@ more_rust="money:: security:: monitoring:: ten_thousand_ behind_200_000 full_dis
   index::tests:: $(printf 'cluster::%s:: ' jetstream rates damage new_cluster pressure restored machines retention)
   $(printf 'released::format_%s:: ' 1 2 3 4 5 6 7) tests::released:: old_groups:: table::list:: backlog::window:: raft::suite::
   consumers::tests::lanes:: consumers::tests::fates:: read::selection:: read::matching:: committed::tests:: generated_expressions
-  $(printf 'cluster::%s:: ' hung_disk configuration log_format) $(printf 'line::%s:: ' groups::leaders libraries schedules)
+  $(printf 'cluster::%s:: ' hung_disk configuration limits log_format) $(printf 'line::%s:: ' groups::leaders libraries schedules)
   app_port::recovery:: app_port::staleness:: slow_readers:: worker_loop:: lost_nodes::"
 # So do these, each of which waits for a timeout of ten seconds.
 more_rust+=" head_that_never_ends no_node_comes_back ignores_a_stop cannot_set_up_its_queue learner_that_disappeared
@@ -35,8 +35,7 @@ watch_panics=$root/.cargo/watch-panics
 
 run_tests() {
   local part parts=${*:-main}
-  # Released versions accept `--lint`.
-  [[ $parts != --all && $parts != --lint ]] || parts="main $further_parts"
+  [[ $parts != --all ]] || parts="main $further_parts"
   for part in $parts; do
     [ "$part" != --all ] || refuse "give test either --all or some parts"
     [[ " main $further_parts $component_parts " == *" $part "* ]] || refuse "test does not know $part"
@@ -46,7 +45,7 @@ run_tests() {
   need_rust
   need_python
   [[ $parts == node || $parts == gateway ]] || need_npm
-  [[ ! " $parts " =~ \ (main|more|page|libraries|slow-browser|site|packages)\  ]] || need_chromium
+  [[ ! " $parts " =~ \ (main|more|page|libraries|slow-browser|site|page-size|packages)\  ]] || need_chromium
   need_ps_and_xz
   [[ ! " $parts " =~ \ (main|more)\  ]] || (need_library_tools; need_schemathesis)
   need_test_programs
@@ -102,7 +101,13 @@ test_slow_browser() {
 
 test_wasm() {
   RUSTC_WORKSPACE_WRAPPER="" step wasm "Wasm tests" \
-    for_wasm cargo test $locked -p wiber-frontend --profile wasm-release --config end2end/wasm/config.toml --test wasm
+    for_wasm cargo test $locked -p wiber-frontend --profile wasm-dev --config end2end/wasm/config.toml --test wasm
+}
+
+test_page_size() {
+  WIBER_BUILD_PAGE=small step small-page "Building the gateway with the page of the packages" cargo_programs
+  WIBER_BUILD_PAGE=small step page-size "Weighing the first page" playwright_project browser light.spec
+  build_programs
 }
 
 test_packages() {
@@ -117,7 +122,6 @@ test_slow_libraries() {
   need_packages
   need_django
   need_library_tools
-  step format-4 "Testing the TypeScript library with log format 4" typescript_tests WIBER_MAX_LOG_FORMAT=4
   step slow-libraries "Django, and the examples of the manual" python_tests "$(printf 'node/sdk/tests/%s ' $slow_python)"
 }
 

@@ -2,9 +2,8 @@
 # The tests that take too long for `./dev test --all`, or need other builds.
 
 # Every later version must run beside these releases, and open their data.
-releases="a2336d8 df23b53e cb5e3030 6999ccec a80f61d9 75adc23c 13e8c139 aed63070"
-# Today's libraries must pass the unchanged tests of these releases, and keep their surfaces.
-library_releases="75adc23c 13e8c139 aed63070"
+# The previous release. Older ones cannot work beside today's programs.
+release=aed63070
 
 # Runs the randomised searches of `./dev test` at sizes large enough to find rare bugs.
 trials() {
@@ -120,18 +119,17 @@ version_and_page() {
 }
 
 upgrade() {
-  local release
-  for release in ${*:-$releases}; do
-    git rev-parse --quiet --verify --end-of-options "$release^{commit}" >/dev/null ||
-      die "This clone does not have the commit $release. The releases are $releases; a shallow clone needs: git fetch --unshallow"
-  done
+  local node=$root/target/upgrade/wiber-node-$release
+  git rev-parse --quiet --verify "$release^{commit}" >/dev/null ||
+    die "This clone does not have the release $release. A shallow clone needs: git fetch --unshallow"
   begin
   need_rust
-  for release in ${*:-$releases}; do upgrade_from "$release"; done
-  for release in ${*:-$releases}; do
-    release=$(git rev-parse --short=8 "$release^{commit}")
-    if [[ " $library_releases " == *" $release "* ]]; then test_as_released "$release"; fi
-  done
+  [ -x "$node" ] || step "build-$release" "Building the node of $release" build_released "$release" "$node" wiber-node -p wiber-node
+  step "upgrade-$release" "Upgrading a cluster of $release node by node, and going back" \
+    env WIBER_RELEASED_NODE="$node" cargo test $locked --test node upgrade:: -- --ignored
+  pair_libraries "$release" "$node"
+  upgrade_chat "$release" "$node"
+  test_as_released "$release"
   finish
 }
 
@@ -156,6 +154,9 @@ unpack_released_tests() {
   local tree=${2%/node/sdk}
   rm -rf "$tree" && mkdir -p "$2/node_modules" "$2/typescript" &&
     git archive "$1" node/sdk/tests node/sdk/package.json node/sdk/tsconfig.json docs | tar -xf - -C "$tree" &&
+    # These tests load modules by paths that no manual shows, or test the programs of earlier releases.
+    rm "$2"/tests/{test_{surfaces,released_types,older_programs}.py,older-programs.test.mts} &&
+    sed -i.old 's/^from wiber import threads/from wiber.connections import threads/; s/"wiber.outbox.writing/"wiber.jobs.outbox.writing/' "$2"/tests/*.py &&
     cp -R node/sdk/python "$2" &&
     cp -R node/sdk/typescript/{src,package.json,tsconfig.json} "$2/typescript" &&
     ln -s "$root"/node/sdk/node_modules/{*,.bin} "$2/node_modules" &&
@@ -178,10 +179,9 @@ released_typescript_tests() {
   (cd "$1/../.." && PATH="$binaries:$PATH" node --test --test-skip-pattern "^(${titles:-no title})\$" "${@:2}" node/sdk/build/*.test.mjs)
 }
 
-# Two files are no tests of the libraries: `test_manual.py` installs the release's packages by its manual, and
-# `test_surfaces.py` reads the sources of the releases before it.
+# `test_manual.py` is no test of the libraries, because it installs the release's packages by its manual.
 released_python_tests() {
-  released_pytest "$1" tests --ignore=tests/test_{manual,surfaces,django}.py "${@:2}"
+  released_pytest "$1" tests --ignore=tests/test_{manual,django}.py "${@:2}"
 }
 
 # With WIBER_FRAMEWORKS, these tests take the library from its folder. The guides need packages, like the manual.
@@ -196,38 +196,14 @@ released_pytest() {
     pytest --quiet -p no:cacheprovider --rootdir . $skipped "${@:2}")
 }
 
-upgrade_from() {
-  local commit node format=1 other skipped=""
-  commit=$(git rev-parse --short=8 "$1^{commit}")
-  node=$root/target/upgrade/wiber-node-$commit
-  [ -x "$node" ] || step "build-$commit" "Building the node of $1" build_released "$commit" "$node" wiber-node -p wiber-node
-  # Find the newest log format that the commit supports. Commits with only format 1 have no constant for it.
-  if git merge-base --is-ancestor df23b53e "$commit"; then
-    format=$(git grep -h 'const NEWEST_VERSION' "$commit" -- node/storage | sed 's/.*= //; s/;//')
-  fi
-  [ "$format" -ge 4 ] || skipped="--skip since_format_4"
-  # A test `from_format_N` opens the sample data of the release with that format.
-  for other in $(grep -oE 'from_format_[0-9]+' node/tests/node/cluster/upgrade.rs | sort -u); do
-    [ "$other" = "from_format_$format" ] || skipped="$skipped --skip $other"
-  done
-  step "upgrade-$commit" "Upgrading a cluster of $1 node by node, and going back" \
-    env WIBER_RELEASED_NODE="$node" WIBER_RELEASED_FORMAT="$format" cargo test $locked --test node upgrade:: -- --ignored $skipped
-  # The libraries for Python and TypeScript came with format 4.
-  if [ "$format" -ge 4 ]; then pair_libraries "$commit" "$node"; fi
-  # The port for users came with format 6.
-  if [ "$format" -ge 6 ]; then upgrade_chat "$commit" "$node" "$format"; fi
-}
-
-# upgrade_chat COMMIT NODE FORMAT
+# upgrade_chat COMMIT NODE
 upgrade_chat() {
-  local gateway=$root/target/upgrade/wiber-gateway-$1 package=wiber-gateway
-  # Since 0.5.0, the gateway's program is in the package of its page.
-  if git cat-file -e "$1:server/page/src/main.rs" 2>/dev/null; then package=wiber-page; fi
+  local gateway=$root/target/upgrade/wiber-gateway-$1
   need_npm end2end
   [ -x "$gateway" ] ||
-    WIBER_BUILD_PAGE=0 step "gateway-$1" "Building the gateway of $1" build_released "$1" "$gateway" wiber-gateway -p "$package"
+    WIBER_BUILD_PAGE=0 step "gateway-$1" "Building the gateway of $1" build_released "$1" "$gateway" wiber-gateway -p wiber-page
   [ "$binaries" != "$programs" ] || build_programs
-  WIBER_RELEASED_NODE=$2 WIBER_RELEASED_GATEWAY=$gateway WIBER_RELEASED_FORMAT=$3 \
+  WIBER_RELEASED_NODE=$2 WIBER_RELEASED_GATEWAY=$gateway \
     step "chat-$1" "Upgrading the nodes and gateways of $1 while users chat" playwright_project upgrade
 }
 
@@ -244,7 +220,7 @@ pair_libraries() {
     pytest --quiet -p no:cacheprovider node/sdk/tests/test_pairings.py
 }
 
-# build_released COMMIT FILE PROGRAM CARGO-ARGS: builds a program with the sources of a commit, and copies it to FILE. All releases share one target folder.
+# build_released COMMIT FILE PROGRAM CARGO-ARGS: builds a program with the sources of a commit, and copies it to FILE.
 build_released() {
   local folder=$root/target/upgrade
   rm -rf "$folder/source"

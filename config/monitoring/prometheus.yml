@@ -9,8 +9,6 @@ rule_files:
 # The alerts and the dashboard expect one job for each cluster, and job names that start with "wiber".
 scrape_configs:
   - job_name: wiber
-    params:
-      names: [current]
     static_configs:
       - targets: ["127.0.0.1:9201", "127.0.0.1:9202", "127.0.0.1:9203"]
 

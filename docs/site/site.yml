@@ -125,7 +125,6 @@ nav:
           - reference/backup.md
           - reference/metrics.md
           - changelog.md
-          - reference/versions.md
       - Libraries:
           - reference/python/wiber.md
           - reference/python/wiber.testing.md

@@ -21,17 +21,22 @@ interface Job {
 }
 
 /** Declares a queue with some jobs, and returns helpers that act on it as a worker or as a user. */
-async function queue(request: APIRequestContext, name: string, count: number, settings: object = {}, key = (at: number) => `user-${at}`) {
+async function queue(request: APIRequestContext, name: string, count: number, settings: object = {}, key?: (at: number) => string) {
   await expect(async () => expect(await request.put(`/api/queues/${name}`, { data: settings })).toBeOK()).toPass();
+  return withJobs(request, name, 'workers', count, key);
+}
+
+/** Like `queue`, for a group that exists. */
+async function withJobs(request: APIRequestContext, name: string, group: string, count: number, key = (at: number) => `user-${at}`) {
   const add = async (count: number, key: (at: number) => string) => {
     const messages = Array.from({ length: count }, (_, at) => ({ topic: name, key: key(at + 1), text: `{"to":"<b>${at + 1}</b>"}` }));
     await expect(await request.post('/api/batch', { data: { messages } })).toBeOK();
   };
   await add(count, key);
   const call = async (verb: string, data: object) =>
-    (await request.post(`/api/groups/${name}/workers/${verb}`, { data, failOnStatusCode: true })).json();
+    (await request.post(`/api/groups/${name}/${group}/${verb}`, { data, failOnStatusCode: true })).json();
   const pull = async (max: number, wait_ms = 200): Promise<Job[]> => (await call('pull', { max, wait_ms })).records;
-  return { add, call, pull, path: `/topics/${name}/groups/workers` };
+  return { add, call, pull, path: `/topics/${name}/groups/${group}` };
 }
 
 const states = (page: Page) => page.getByRole('navigation', { name: 'Jobs by state' }).getByRole('link');
@@ -127,18 +132,15 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
   await expectGoodLooks(page, 'board-outage');
 });
 
-test('in log format 4, errors are counted by kind, and handled by job, kind and filter', async ({ cluster, dashboard, page, request }) => {
-  await cluster.stopGateway('SIGTERM');
-  cluster.environment.WIBER_MAX_LOG_FORMAT = '4';
-  await cluster.startGateway();
+test('a plain group’s errors are counted by kind, and handled by job, kind and filter', async ({ cluster, dashboard, page, request }) => {
   await cluster.startNodes();
-  const { call, pull } = await queue(request, 'charges', 150, { backoff_ms: [600_000], ack_timeout_ms: 600_000 });
+  const settings = { start: true, backoff_ms: [600_000], ack_timeout_ms: 600_000 };
+  await expect(async () => expect(await request.put('/api/groups/charges/billing', { data: settings })).toBeOK()).toPass();
+  const { call, pull, path } = await withJobs(request, 'charges', 'billing', 150);
   for (const { receipt, offset } of await pull(140)) {
     await call(offset <= 120 ? 'reject' : 'nack', { receipt, error: offset <= 15 ? '<b>card declined</b>' : `timeout for order ${4_700 + offset}` });
   }
-  await dashboard.open('/queues');
-  await expect(page.locator('.gloss')).toContainText('wiber switch-format');
-  await page.getByRole('link', { name: '120 dead in charges' }).click();
+  await dashboard.open(`${path}?state=dead`);
   await expect(counts(page)).toHaveText(['10', '0', '20', '120', '0', '0', '0']);
   const kinds = page.getByRole('region', { name: 'Errors by kind' }).getByRole('row');
   await expect(kinds).toContainText([/timeout for order #20 retrying.*105 dead/, /<b>card declined<\/b>15 dead/]);

@@ -120,7 +120,7 @@ def write_packages(programs: Path, out: Path, version: str, tag: str) -> None:
     metadata = f"Summary: {project['description']}\nRequires-Python: {project['requires-python']}\n"
     metadata += f"\n{(PYTHON / 'README.md').read_text()}"
     plugin = f"[pytest11]\nwiber = {project['entry-points']['pytest11']['wiber']}\n"
-    sources = read(PYTHON, "wiber/**/*.py") | read(PYTHON, "wiber/**/*.pyi") | read(PYTHON, "wiber/py.typed")
+    sources = read(PYTHON, "wiber/**/*.py") | read(PYTHON, "wiber/py.typed")
     write_wheel(out / "python", "wiber", version, "any", metadata, sources, plugin)
     scripts = read(programs, "*", f"wiber_server-{version}.data/scripts/")
     write_wheel(out / "python", "wiber-server", version, tag, f"Summary: {SERVER}\n\n{SERVER_README}", scripts)

@@ -209,7 +209,6 @@ fn prepare(
         log_options,
         index_dir: folder.index_dir(),
         state_limits: wiber_broker::StateLimits::default(),
-        first_log_format: args.first_log_format,
         pinned_log_format,
         lamport,
         clock,

@@ -5,10 +5,7 @@ use std::time::Duration;
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 use wiber_client::{Client, calls::CallError};
-use wiber_protocol::{
-    chat::{calls::Declined, rooms::check_room},
-    denial,
-};
+use wiber_protocol::{chat::rooms::check_room, denial};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AppQueueOptions {
@@ -76,9 +73,7 @@ impl AppQueueOptions {
                     None => tracing::info!("messages get their jobs in the queue {queue} again"),
                 }
                 let now = match &failure {
-                    None | Some(CallError::OldNodes | CallError::Declined(Declined::NeedsFormat)) => {
-                        AppQueueState::Begun
-                    }
+                    None => AppQueueState::Begun,
                     Some(CallError::Rejected(line)) if denial::is_any(line) => AppQueueState::Denied,
                     Some(_) => AppQueueState::Starting,
                 };

@@ -116,17 +116,6 @@ impl Cluster {
         self.inner.builder.lock().view().nodes.clone()
     }
 
-    /// Returns the highest log format that a node has reported.
-    pub(crate) fn log_format(&self) -> Option<u32> {
-        let builder = self.inner.builder.lock();
-        builder
-            .view()
-            .nodes
-            .iter()
-            .filter_map(|node| node.status.as_ref()?.log_format)
-            .max()
-    }
-
     /// Returns the id of the cluster, once a member has reported it.
     pub(crate) fn id(&self) -> Option<String> {
         let builder = self.inner.builder.lock();

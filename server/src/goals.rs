@@ -141,15 +141,6 @@ impl Goals {
                 node.id
             )));
         }
-        // Refuse to play a demonstration while the cluster is in log format 1. Creating its topic would raise the
-        // format, and so prevent a downgrade to an older release. An empty cluster is exempt, because it raises its
-        // format by itself.
-        let mut statuses = nodes.iter().filter_map(|node| node.live_status());
-        if statuses.any(|status| status.record_count > 0 && status.log_format < Some(2)) {
-            return Err(ServiceError::WrongState(
-                "A scene needs log format 2 or later. See `wiber switch-format`.".to_owned(),
-            ));
-        }
         Ok(cast)
     }
 }

@@ -10,8 +10,8 @@ use std::{
 use tokio::time::timeout;
 use wiber_api::service::{HISTORY_LIMIT, HistoryPage, PublishReport, PublishRequest, ServiceError};
 use wiber_client::{
-    Client, Consistency, ConversationPage, ConversationQuery, ConversationWatch, DirectMessage, Group,
-    GroupOptions, LineError, Member, PublishError, Read, ReadError, ReadFrom, ReadPage, Refusal, Subscribe,
+    Client, Consistency, ConversationPage, ConversationQuery, ConversationWatch, Group, GroupOptions,
+    LineError, Member, PublishError, Read, ReadError, ReadFrom, ReadPage, Refusal, Subscribe,
     tails::{EndError, TopicEnd},
 };
 use wiber_feeds::{Feeds, Reader};
@@ -131,18 +131,11 @@ impl Messages {
         // Choose the id here, so that the error answer can contain it if the result is unknown.
         let id = given_id.unwrap_or_else(|| self.client.make_id());
         let published = if let Some(message) = direct_message(convo, &request) {
-            let message = message.id(&id).deadline(CHANGE_TIMEOUT);
-            let with_seen = request
-                .seen
-                .into_iter()
-                .fold(message.clone(), DirectMessage::seen);
-            match self.client.send_direct(&with_seen).await {
-                // The dashboard also works with nodes before 0.5.0, which lack `seen`.
-                Err(error) if error.refusal() == Some(Refusal::Unsupported) => {
-                    self.client.send_direct(&message).await
-                }
-                sent => sent,
+            let mut message = message.id(&id).deadline(CHANGE_TIMEOUT);
+            if let Some(seen) = request.seen {
+                message = message.seen(seen);
             }
+            self.client.send_direct(&message).await
         } else if request.exact {
             let publish = exact_publish(convo, &text, &request)
                 .id(&id)

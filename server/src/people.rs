@@ -265,11 +265,6 @@ impl People {
         }
     }
 
-    /// Returns whether the gateway reaches only nodes that cannot serve its users.
-    pub(crate) fn has_only_old_nodes(&self) -> bool {
-        *self.shared.failure.lock() == Some(CallError::OldNodes)
-    }
-
     /// Returns whether the user has been removed since `admission` was granted.
     pub(crate) fn is_removed(&self, admission: &Admission) -> bool {
         self.removed_ms(admission) > admission.removed_ms

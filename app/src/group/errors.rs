@@ -89,7 +89,7 @@ fn button_actions(group: Group, state: JobState) -> impl Iterator<Item = (&'stat
     action_verbs(state, group.is_queue())
         .iter()
         .map(move |&verb| match verb {
-            "drop" if group.has_records() => ("cancel", "cancel dead"),
+            "drop" if group.is_queue() => ("cancel", "cancel dead"),
             _ => (verb, label(verb)),
         })
 }

@@ -53,7 +53,7 @@ pub(super) fn href(group: Group, filter: &Filter, after: u64) -> String {
     format!(
         "{page}?state={}{query}{}",
         filter.state.word(),
-        text_if(after > 0 && !group.has_records(), format!("&after={after}"))
+        text_if(after > 0 && !group.is_queue(), format!("&after={after}"))
     )
 }
 
@@ -208,7 +208,6 @@ fn filter_toolbar(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, act
 fn empty_list_text(group: &GroupReport, filter: &Filter, list: Option<&JobList>) -> String {
     let (word, count) = (filter.state.word(), count_of(group, filter.state));
     match list {
-        _ if group.counts.is_none() => "These nodes list no jobs before log format 3.".to_owned(),
         None => "Asking the cluster.".to_owned(),
         Some(list) if list.next_after.is_some() => "None so far. The next page searches on.".to_owned(),
         _ if count == 0 => format!("No job is {word}."),

@@ -74,10 +74,10 @@ pub fn GroupPage() -> impl IntoView {
         let as_group = parameter(&search.read(), "view") == "group";
         exists
             .get()
-            .then(|| (group.api_path(), group.has_records(), as_group))
+            .then(|| (group.api_path(), group.is_queue(), as_group))
     });
-    let board = move |(_, has_records, as_group)| {
-        untrack(|| match (has_records, as_group) {
+    let board = move |(_, is_queue, as_group)| {
+        untrack(|| match (is_queue, as_group) {
             (true, false) => queue_sections(group, errors, actions),
             (true, true) => group_of_queue(group, deleting),
             (false, _) => group_sections(group, errors, actions, deleting),
@@ -114,7 +114,7 @@ fn load_harmed_job_id(group: Group, harm: Harm) -> Memo<Option<(Harm, String)>> 
     let offset = memo(move || {
         let of = group.read(|_, group| group.summary.progress().into_owned());
         let is_shown = of.harms.contains(&harm) || of.dismissed.contains(&harm);
-        mentioned_job_offset(harm, &of).filter(|_| is_shown && group.has_records())
+        mentioned_job_offset(harm, &of).filter(|_| is_shown && group.is_queue())
     });
     let outline = rest::load::<JobOutline>(Refresh::Never, move || {
         let queue = percent_encode(&group.all.topic.get());

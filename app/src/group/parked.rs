@@ -89,7 +89,7 @@ pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
 fn load_dead_job_ids(group: Group) -> Memo<Vec<(u64, String)>> {
     let may_read = has_role(UserRole::Publish);
     let is_needed =
-        memo(move || may_read && group.has_records() && group.read(|_, group| !group.parked.is_empty()));
+        memo(move || may_read && group.is_queue() && group.read(|_, group| !group.parked.is_empty()));
     let dead = rest::load::<JobPage>(Refresh::Seconds(5), move || {
         let queue = percent_encode(&group.all.topic.get());
         text_if(
@@ -116,7 +116,7 @@ pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
             |offset| group.job_href(offset),
             action_verbs(JobState::Dead, group.is_queue())[0],
         );
-        let has_ids = group.has_records();
+        let has_ids = group.is_queue();
         group.read(|_, group| {
             let rows = group.parked.iter().map(|parked| {
                 let (topic, key) = (&group.summary.topic, percent_encode(&parked.key));

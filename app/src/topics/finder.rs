@@ -102,11 +102,11 @@ fn open_or_create_offer(list: List, name: String) -> AnyView {
             ))
         });
     };
-    let button = has_role(UserRole::Operate)
-        .then(|| view! {
+    let button = has_role(UserRole::Operate).then(|| {
+        view! {
             <button class="btn needs-wasm" on:click=create>"Create it empty"</button>
-            <span class="small needs-wasm">"This uses log format 2, which Wiber’s first release cannot open."</span>
-        });
+        }
+    });
     view! {
         <div class="by-name" hidden=move || is_listed.get() && creating.result.read().is_none()>
             {link("", memo(move || pages::topic(&name.get())), memo(move || format!("Open the topic {}", name.get())))}

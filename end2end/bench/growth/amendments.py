@@ -106,19 +106,15 @@ def reactions(node: Node, count: int) -> str:
 
 
 def titles(node: Node, people: int) -> str:
-    """Each change is also fetched as news, as a gateway does."""
     add_people(node, people)
     changes = {
         "a send": lambda _: MESSAGE,
         "a new title": lambda at: f"CALL set_room {json.dumps({'room': ROOM, 'data': {'title': f'{at:088}'}})}",
     }
     spent, rounds, count = dict.fromkeys(changes, 0.0), 5, 1_000
-    position = json.loads(node.line.ask("NEWS").split(b" ", 2)[2])["next"]
     for _, (name, change) in itertools.product(range(rounds), changes.items()):
         before = node.processor_us()
         for at in range(count):
             node.line.ask(change(at))
-            news = json.loads(node.line.ask(f"NEWS {position['log_index']} {position['removals']}").split(b" ", 2)[2])
-            position = news["next"]
         spent[name] += node.processor_us() - before
     return ", ".join(f"{name} {total / rounds / count:.0f} µs" for name, total in spent.items())

@@ -125,7 +125,7 @@ export class Talkers {
     });
   }
 
-  /** Lets three of the users also talk in a room. Call it before `start`. Needs log format 7. */
+  /** Lets three of the users also talk in a room. Call it before `start`. */
   async addRoom(room: string): Promise<void> {
     const participants = `http://127.0.0.1:${this.#rig.gateways[0].port}/api/rooms/${room}/participants`;
     for (const user of this.#users.slice(0, 3)) {

@@ -43,8 +43,7 @@ impl ChecksummedSummary {
 /// The last answer of a member.
 struct NewestAnswer {
     at: Instant,
-    /// The summary of the member's `cluster.yaml`. `None` if the member's release is too old to report the file.
-    file: Option<ChecksummedSummary>,
+    file: ChecksummedSummary,
     /// Whether the member's `cluster.yaml` set a longer retention than this node's did when the answer arrived. If so,
     /// the member's settings are still taken into account after the member stops answering.
     kept_more: bool,
@@ -98,23 +97,18 @@ impl ConfigAgreement {
 
     /// Returns the latest summary of `cluster.yaml` that `member` has reported, and the summary's checksum.
     pub(crate) fn last_summary_of(&self, member: RaftId) -> Option<(Arc<FileSummary>, u32)> {
-        let ChecksummedSummary(summary, checksum) = self.heard.lock().get(&member)?.file.clone()?;
+        let ChecksummedSummary(summary, checksum) = self.heard.lock().get(&member)?.file.clone();
         Some((summary, checksum))
     }
 
-    /// Records a member's answer about its `cluster.yaml`. `file` is `(summary, checksum)`, or `None` if the member's
-    /// release is too old to report the file.
-    pub(crate) fn record_answer(&self, member: RaftId, file: Option<(Arc<FileSummary>, u32)>) {
-        let (own, file) = (
-            self.own_summary().policy,
-            file.map(|(summary, checksum)| ChecksummedSummary(summary, checksum)),
-        );
+    /// Records a member's answer about its `cluster.yaml`. `file` is `(summary, checksum)`.
+    pub(crate) fn record_answer(&self, member: RaftId, file: (Arc<FileSummary>, u32)) {
+        let own = self.own_summary().policy;
+        let (summary, checksum) = file;
         let heard = NewestAnswer {
             at: Instant::now(),
-            kept_more: file
-                .as_ref()
-                .is_some_and(|file| rule::longer_retention(own, file.0.policy) != own),
-            file,
+            kept_more: rule::longer_retention(own, summary.policy) != own,
+            file: ChecksummedSummary(summary, checksum),
         };
         self.heard.lock().insert(member, heard);
     }
@@ -135,11 +129,12 @@ impl ConfigAgreement {
             let Some(heard) = heard.get(&id) else {
                 return MemberConfig::Silent;
             };
-            match (&heard.file, heard.at.elapsed() < ANSWER_LIFETIME) {
-                (Some(file), true) => MemberConfig::Says(file.0.clone()),
-                (None, true) => MemberConfig::Older,
-                (Some(file), false) if heard.kept_more => MemberConfig::KeptMore(file.0.clone()),
-                (_, false) => MemberConfig::Silent,
+            if heard.at.elapsed() < ANSWER_LIFETIME {
+                MemberConfig::Says(heard.file.0.clone())
+            } else if heard.kept_more {
+                MemberConfig::KeptMore(heard.file.0.clone())
+            } else {
+                MemberConfig::Silent
             }
         };
         membership.members.keys().map(|id| (*id, voice(*id))).collect()

@@ -37,7 +37,6 @@ use wiber_telemetry::audit::Audit;
 use crate::{
     budget::{input::MemoryBudget, output::OutputBudget},
     cluster::{membership::operator::Operator, peer::server::Server},
-    delivery::compat::Coordinators,
     jetstream::{
         batches::Batches,
         routes::{RouteCache, Routes},
@@ -52,7 +51,7 @@ use crate::{
 };
 
 pub(crate) use self::{
-    groups::{GroupRequests, JoinedMember},
+    groups::GroupRequests,
     submit::{PendingWrite, Route, Write},
 };
 pub use self::{
@@ -74,7 +73,6 @@ pub struct Broker {
     log_options: LogOptions,
     index_dir: PathBuf,
     state_limits: StateLimits,
-    first_log_format: u32,
     /// Whether the disk has space for the log.
     disk_space: watch::Sender<bool>,
     configured: Vec<Member>,
@@ -92,8 +90,6 @@ pub struct Broker {
     /// The source of status reports. This is `board`, unless a test replaces it.
     pub(crate) source: Arc<dyn StatusSource>,
     stamper: Arc<Stamper>,
-    /// The coordinators of the consumer groups that have members on this node. Only used before log format 3.
-    coordinators: Arc<Coordinators>,
     /// Limits how many pulls of a group watch the state at once.
     pull_turns: Turns<wiber_state::Key>,
     /// By topic and person. Of the reactions that one person makes at once, `apply` would store only the first.
@@ -119,26 +115,32 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Returns the replica, even if the node is out of service. Returns `None` until the node has opened its log.
+    /// Returns the replica, even if the node is out of service. Returns `None` until the node has opened its log, and
+    /// serves its format.
     pub(crate) fn replica(&self) -> Option<Arc<Replica>> {
-        self.replica.get()
+        self.replica
+            .get()
+            .filter(|replica| replica.format_obstacle().is_none())
     }
 
     /// Returns how many files the index keeps open. Their number grows with the log.
     pub fn open_index_files(&self) -> usize {
-        self.replica()
+        self.replica
+            .get()
             .map_or(0, |replica| replica.index.locators.current().open_files())
     }
 
     /// Waits until the node has opened its log, and returns the id of its cluster.
     pub async fn await_cluster_id(&self) -> Option<ClusterId> {
-        self.await_replica().await;
+        self.replica.await_replica().await;
         self.local.identity.ids().0
     }
 
-    /// Waits until the node has opened its log.
+    /// Waits until [`Self::replica`] exists.
     pub(crate) async fn await_replica(&self) -> Arc<Replica> {
-        self.replica.await_replica().await
+        let replica = self.replica.await_replica().await;
+        replica.await_served_format().await;
+        replica
     }
 
     /// Returns the replica, or the reason why this node does not serve clients now.
@@ -154,7 +156,10 @@ impl Broker {
                 .then(|| crate::rpc::link::DISK_HANGS_REFUSAL.to_owned())
         };
         let reason = replica.out_of_service().or_else(late);
-        reason.map_or(Ok(replica), |reason| Err(Unavailable::OutOfService(reason)))
+        let obstacle = reason
+            .map(Unavailable::OutOfService)
+            .or_else(|| replica.format_obstacle());
+        obstacle.map_or(Ok(replica), Err)
     }
 
     /// Returns the replica once it has applied everything that was committed before the call. Waits for a leader until

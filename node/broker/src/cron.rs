@@ -92,17 +92,6 @@ fn split_fields(text: &str, dialect: Dialect) -> Result<Vec<&str>, CronError> {
     Ok(words)
 }
 
-/// Rewrites the expression so that releases from before log format 5 can parse it. Returns `None` if it uses `L`, `W`
-/// or `#`, which they do not support.
-pub(crate) fn rewrite_for_older_nodes(expression: &str) -> Option<String> {
-    let words = split_fields(expression.trim(), Dialect::Debian).unwrap_or_default();
-    let moves = |(at, word): (usize, &&str)| word.split(',').any(|item| MovingDay::parse(item, at).is_some());
-    let fields = expression.trim_end();
-    let days = fields.split_whitespace().last().unwrap_or_default();
-    let (before, behind) = (&fields[..fields.len() - days.len()], &expression[fields.len()..]);
-    (!words.iter().enumerate().any(moves)).then(|| [before, &with_sunday_last(days), behind].concat())
-}
-
 impl Cron {
     pub(crate) fn parse(text: &str, zone: Arc<TimeZone>, dialect: Dialect) -> Result<Self, CronError> {
         let (words, is_debian) = (split_fields(text, dialect)?, dialect == Dialect::Debian);

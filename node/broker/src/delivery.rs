@@ -4,7 +4,6 @@
 //! Members, pulls and NATS consumers share two steps: `forecast.rs` waits until a request is worth a commit, and
 //! `load.rs` reads the granted records.
 
-pub mod compat;
 mod contact;
 pub(crate) mod dead_letters;
 mod describing;
@@ -20,7 +19,7 @@ pub(crate) mod members;
 pub(crate) mod pulls;
 mod receipts;
 pub(crate) mod redrive;
-pub(crate) mod released_results;
+pub(crate) mod results_topic;
 pub(crate) mod search;
 pub(crate) mod summaries;
 pub(crate) mod waits;

@@ -31,7 +31,7 @@ use crate::{
     platform::runtime,
     raft::{LogStore, PeerCheck},
     rpc::{
-        link::{Connected, Link, LinkError, PeerProcessState},
+        link::{Link, LinkError, PeerProcessState},
         names::Names,
     },
 };
@@ -259,8 +259,7 @@ impl PeerCheck for Histories {
     }
 }
 
-/// Returns whether the connected peer can compare histories. A node of the first release cannot, and closes the
-/// connection if it is asked.
-pub(crate) fn can_compare(connected: &Connected) -> bool {
-    connected.max_frame_version() >= 2 && !mutant::is_broken(Mutant::HistoriesNotCompared)
+/// Returns true, unless a mutant has switched the comparison of histories off.
+pub(crate) fn can_compare() -> bool {
+    !mutant::is_broken(Mutant::HistoriesNotCompared)
 }

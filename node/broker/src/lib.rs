@@ -33,6 +33,7 @@ pub mod rights;
 mod rpc;
 mod session;
 mod timings;
+mod upgrade;
 mod upkeep;
 pub mod write;
 
@@ -51,8 +52,6 @@ pub use self::{
     report::backup::BackupError,
     session::*,
     timings::Timings,
-    upkeep::{
-        cleaning::{Cancelled, EraseError},
-        log_format::SwitchError,
-    },
+    upgrade::SwitchError,
+    upkeep::cleaning::EraseError,
 };

@@ -42,10 +42,9 @@ pub struct Replica {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) recovered: RecoveredLog,
-    /// The earliest time at which the node warns again about a client that reads `results.<queue>`, in milliseconds of
-    /// the replicated clock.
-    pub(crate) next_results_warning_ms: std::sync::atomic::AtomicU64,
     pub(crate) log_format: Arc<LogFormat>,
+    /// Whether this node has applied the switch to a log format that it serves (see `upgrade`).
+    pub(crate) has_served_format: watch::Sender<bool>,
     pub(crate) disk_space: Arc<DiskSpace>,
     pub(crate) memory: Arc<crate::write::memory::Memory>,
     pub(crate) index: Arc<Index>,
@@ -187,20 +186,6 @@ impl Replica {
     /// format.
     pub(crate) fn format_refusal(&self, format: u32) -> String {
         self.log_format.refusal(format)
-    }
-
-    /// Returns whether an existing cluster still uses a log format below 3. It keeps that format until a request needs
-    /// format 3.
-    pub(crate) fn keeps_older_format(&self) -> bool {
-        self.log_format.current() < 3 && !self.log_format.is_new()
-    }
-
-    /// Returns whether the log format `format` can be used. True in three cases: the log already has this format or a
-    /// newer one, the cluster is new, or every member is known to support `format`.
-    pub(crate) fn can_use_format(&self, format: u32) -> bool {
-        self.log_format.current() >= format
-            || self.log_format.is_new()
-            || self.log_format.blocking_member(format).is_none()
     }
 
     /// Returns whether local reads may begin, see [`Self::await_caught_up`].

@@ -41,7 +41,7 @@ pub use self::{
     consumers::SubjectLimit,
     controls::{CleanError, Controls},
     following::AuthorizedSubscription,
-    group::{BegunPull, FeedError, MemberFeed, MemberNews, Membership, OnSend},
+    group::{BegunPull, FeedError, MemberFeed, MemberNews, OnSend},
     job_requests::JobWaits,
     reading::{ReadEnd, ReadError, Reading},
     relay::RelayListener,
@@ -181,15 +181,6 @@ impl Session {
     pub fn max_groups(&self) -> u64 {
         let replica = self.broker.replica.get();
         replica.map_or(0, |replica| replica.state.read().max_groups() as u64)
-    }
-
-    /// Returns whether the cluster cannot use the log format `format`, because some node does not support it.
-    pub async fn lacks_format(&self, format: u32) -> Result<bool, AccessError> {
-        let replica = self.broker.replica.get();
-        // If the format seems unusable, check again after a strong read. The cluster might already have switched to the
-        // format, in an entry that this node has not applied yet.
-        Ok(replica.is_some_and(|replica| !replica.can_use_format(format))
-            && !self.strong_replica().await?.can_use_format(format))
     }
 
     /// Returns the error text for a request that needs the log format `format`, which the cluster does not use yet.

@@ -8,7 +8,6 @@
 
 pub(crate) mod advances;
 mod batcher;
-mod compat;
 pub(crate) mod disk_space;
 mod forwarder;
 mod growth;
@@ -416,7 +415,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_atomic_batch_is_refused_whole_in_format_1_and_its_neighbours_are_stored() {
+    fn an_atomic_batch_that_needs_a_newer_format_is_refused_whole_and_its_neighbours_are_stored() {
         let record = |with_next| Record {
             extras: Extras {
                 with_next,

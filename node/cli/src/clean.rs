@@ -36,7 +36,7 @@ const LEFT_OVER_CHECKS: u32 = 10;
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
     "The leader writes all stored messages again, and each node deletes its older files. Clients continue meanwhile. Ctrl-C \
-     ends only the waiting; --cancel ends the work. Backups and set-aside folders stay as they are. An older cluster switches to log format 3.\n\n",
+     ends only the waiting; --cancel ends the work. Backups and set-aside folders stay as they are.\n\n",
     exit_codes!("if every member has confirmed it", "if not")
 ))]
 pub(crate) struct CleanOptions {
@@ -68,7 +68,6 @@ struct Progress {
 #[derive(Deserialize)]
 struct CancelResponse {
     cancelled: bool,
-    may_resume: bool,
 }
 
 pub(crate) fn run(options: &CleanOptions) -> anyhow::Result<()> {
@@ -175,16 +174,8 @@ fn all_done(checks: Vec<Result<&str, Refusal>>) -> Result<Vec<&str>, Refusal> {
 impl Cleaning<'_> {
     async fn cancel(&self) -> Result<String, Refusal> {
         let leader = self.leader().await?;
-        let CancelResponse {
-            cancelled,
-            may_resume,
-        } = request_json(&leader, post("/clean/cancel", "{}")).await?;
-        Ok(if may_resume {
-            let id = leader.id;
-            format!(
-                "cancelled until {id} restarts or another node leads; after `wiber switch-format`, cancelling lasts"
-            )
-        } else if cancelled {
+        let CancelResponse { cancelled } = request_json(&leader, post("/clean/cancel", "{}")).await?;
+        Ok(if cancelled {
             "cancelled; deleted data may still be on the disks".to_owned()
         } else {
             "no `wiber clean` is in progress".to_owned()

@@ -18,10 +18,7 @@ use wiber_folder::{
     data_dir::IDENTITY_FILE,
     restore::{self, Backup, ExistingDataPolicy},
 };
-use wiber_protocol::{
-    config::{ClusterConfig, NodeSpec},
-    restore::RESTORE_FORMAT,
-};
+use wiber_protocol::config::{ClusterConfig, NodeSpec};
 
 use self::gap::Gap;
 use crate::{
@@ -217,13 +214,14 @@ fn gap_line(gap: &Gap) -> String {
     let unit_ms = [86_400_000, 3_600_000, 60_000]
         .into_iter()
         .find(|unit_ms| ms >= 3 * unit_ms);
-    match (gap.format, units::exact_span(ms - ms % unit_ms.unwrap_or(1_000))) {
-        // Print nothing for log format 1, which has neither times to live nor delays.
-        (..=1, _) => String::new(),
-        (RESTORE_FORMAT.., span) => format!("the {span} since then count against times to live and delays\n"),
-        (format, span) => {
-            format!("times to live and delays run {span} late, because the backup has log format {format}\n")
-        }
+    let span = units::exact_span(ms - ms % unit_ms.unwrap_or(1_000));
+    if gap.entry().is_some() {
+        format!("the {span} since then count against times to live and delays\n")
+    } else {
+        format!(
+            "times to live and delays run {span} late, because the backup has log format {}\n",
+            gap.format
+        )
     }
 }
 
@@ -253,9 +251,7 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
     text += &gap_line(&gap);
     text += "later removals of users are undone, so their tokens work again: when the nodes run, repeat any later \
              `wiber users remove` and `wiber users erase` (docs/operate/recovery.md#removed-users)\n";
-    if gap.format >= wiber_protocol::chat::op::PARTICIPANTS_FORMAT {
-        text += "later deletions of messages, removals from rooms and blocks are undone, too\n";
-    }
+    text += "later deletions of messages, removals from rooms and blocks are undone, too\n";
     if may_be_elsewhere {
         writeln!(
             text,

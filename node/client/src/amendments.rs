@@ -1,7 +1,6 @@
 //! Edits and reactions, and pages of messages that show them.
 
 use wiber_protocol::chat::{
-    calls::Declined,
     message::MessagePage,
     requests::{Amendment, MessagesQuery, Request, Response, Stored},
 };
@@ -26,11 +25,7 @@ impl Client {
             amendment.id = self.make_id();
         }
         let mut stored = self
-            .request_as_backend(
-                Request::Amend(amendment),
-                Response::stored,
-                Declined::NeedsAmendments,
-            )
+            .request_as_backend(Request::Amend(amendment), Response::stored)
             .await?;
         // With a new id, only this call's own first attempt can have stored the record.
         stored.duplicate &= has_id;
@@ -40,11 +35,7 @@ impl Client {
     /// Returns a page of a conversation or a room as people see it: each message with its newest data and its reactions,
     /// and no quiet records.
     pub async fn messages(&self, query: MessagesQuery) -> Result<MessagePage, RoomError> {
-        self.request_as_backend(
-            Request::Messages(query),
-            Response::messages,
-            Declined::NeedsAmendments,
-        )
-        .await
+        self.request_as_backend(Request::Messages(query), Response::messages)
+            .await
     }
 }

@@ -14,7 +14,7 @@ use wiber_protocol::line::Reply;
 use crate::{
     Inner,
     dialer::ClusterId,
-    link::{Answer, FormatRequirement, OLDER_FORMAT},
+    link::Answer,
     reasons::{Failure, Reason, Reasons},
 };
 
@@ -96,40 +96,25 @@ impl Inner {
     ) -> Result<T, GaveUp> {
         let judge = &judge;
         let attempt = |node, is_open| {
-            self.attempt(
-                node,
-                cluster,
-                FormatRequirement::Unused,
-                command.clone(),
-                until,
-                move |answer: &Answer| judge(answer, is_open),
-            )
+            self.attempt(node, cluster, command.clone(), until, move |answer: &Answer| {
+                judge(answer, is_open)
+            })
         };
         self.retry_with(repeat, until, attempt).await
     }
 
-    /// Like [`Self::retry_until`], for an idempotent command that may need log format 5.
-    pub(crate) async fn retry_job_command<T>(
+    /// Like [`Self::retry_until`], for a command that is safe to repeat in any cluster.
+    pub(crate) async fn retry_idempotent<T>(
         &self,
         command: &Bytes,
-        verbs: FormatRequirement,
         until: Instant,
         judge: impl Fn(&Answer, bool) -> Outcome<T>,
     ) -> Result<T, GaveUp> {
         let judge = &judge;
-        let attempt = |node, is_open: bool| {
-            self.attempt(
-                node,
-                None,
-                verbs,
-                command.clone(),
-                until,
-                move |answer: &Answer| {
-                    // Tell `judge` that no earlier attempt took effect if the answer is `OLDER_FORMAT`. The log format
-                    // never decreases, so it was too old for those attempts as well.
-                    judge(answer, is_open && answer.reply != OLDER_FORMAT)
-                },
-            )
+        let attempt = |node, is_open| {
+            self.attempt(node, None, command.clone(), until, move |answer: &Answer| {
+                judge(answer, is_open)
+            })
         };
         self.retry_with(Idempotency::Idempotent, until, attempt).await
     }
@@ -193,7 +178,6 @@ impl Inner {
         &self,
         node: usize,
         cluster: Option<&ClusterId>,
-        verbs: FormatRequirement,
         command: Bytes,
         until: Instant,
         judge: impl Fn(&Answer) -> Outcome<T>,
@@ -204,7 +188,7 @@ impl Inner {
         );
         let answer = timeout_at(
             until.min(attempt_end),
-            to.publishes.ask_checking_format(command, cluster.cloned(), verbs),
+            to.publishes.ask(command, cluster.cloned()),
         )
         .await;
         // Mark the connection as lost only if the attempt used its full timeout. All calls share this connection, so

@@ -10,7 +10,7 @@ use wiber_protocol::line::{Command, InputLimits, LineError, Reply};
 use crate::{
     Client, Inner, Publish, PublishError, Published,
     attempts::Outcome,
-    link::{Answer, FormatRequirement},
+    link::Answer,
     publish::{ENQUEUED_PREFIX, rejected_error},
     refusal::explain_answer,
 };
@@ -49,10 +49,10 @@ impl Client {
     /// topics.
     ///
     /// A batch has 1 to 1,000 messages. Their total size is limited to 2 MiB. If `limits.max_message` is raised, the
-    /// total is limited to that value plus 1 MiB. Delayed messages need log format 4. Each message's expectations are
+    /// total is limited to that value plus 1 MiB. Each message's expectations are
     /// checked against the state before the batch. `deadline` replaces the deadlines of the messages.
     ///
-    /// A message can be a [job](crate::NewJob::to). From log format 5 on, a duplicate job does not make the batch fail.
+    /// A message can be a [job](crate::NewJob::to). A duplicate job does not make the batch fail.
     ///
     /// # Errors
     /// See [`BatchError`]. To send the batch again after [`PublishError::Unknown`], give every message an id.
@@ -66,9 +66,7 @@ impl Client {
         }
         let until = Instant::now() + deadline;
         let ids: Vec<String> = messages.iter().map(|message| message.id_or_new(self)).collect();
-        self.inner
-            .send_all(messages, &ids, FormatRequirement::Unused, until)
-            .await
+        self.inner.send_all(messages, &ids, until).await
     }
 }
 
@@ -77,7 +75,6 @@ impl Inner {
         &self,
         messages: &[Publish],
         ids: &[String],
-        verbs: FormatRequirement,
         until: Instant,
     ) -> Result<Vec<Published>, BatchError> {
         let command = encode(messages, ids)?;
@@ -89,7 +86,7 @@ impl Inner {
             }
             outcome => outcome,
         };
-        let sent = self.retry_job_command(&command, verbs, until, judge);
+        let sent = self.retry_idempotent(&command, until, judge);
         sent.await.map_err(PublishError::from)?
     }
 }

@@ -19,7 +19,7 @@ use tokio::{
 };
 use wiber_protocol::{
     chat::{
-        calls::{ACCEPTED, REQUEST, Reply, take_frame},
+        calls::{ACCEPTED, REQUEST, take_frame},
         requests::{Answered, Cause, Request, Response},
     },
     config::NodeSpec,
@@ -28,7 +28,6 @@ use wiber_protocol::{
 };
 
 use crate::{
-    call_compat::response_of_line,
     connection_error::ConnectionError,
     dialer::{ClusterId, ConnectionPurpose, Dialer, OpenError, OpenedConnection},
     link::TASK_ENDED_MESSAGE,
@@ -41,10 +40,8 @@ const MAX_QUEUED: usize = 1_024;
 const MAX_UNSENT_BYTES: usize = 1 << 20;
 const READ_BYTES: usize = 64 << 10;
 const MAX_GREETING_BYTES: usize = 1 << 10;
-/// A node that lacks calls is asked again after this time. So is a leader that was not reached.
+/// A leader that was not reached is tried again after this time.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The answer of a node that lacks calls.
-pub(crate) const OLD_NODE: &str = "ERR unknown";
 
 type Outcome = Result<(Answered, Option<ClusterId>), Failure>;
 type Queued = (Arc<Attempt>, oneshot::Sender<Outcome>);
@@ -151,18 +148,8 @@ struct Task {
 
 impl Task {
     async fn run(mut self) {
-        let mut old_until = Instant::now();
         while let Some(first) = self.queue.recv().await {
-            let opened = if Instant::now() < old_until {
-                Err(OpenError::Unavailable(OLD_NODE.to_owned()))
-            } else {
-                self.open().await.inspect_err(|error| {
-                    if matches!(error, OpenError::Unavailable(line) if line == OLD_NODE) {
-                        old_until = Instant::now() + RETRY_PAUSE;
-                    }
-                })
-            };
-            match opened {
+            match self.open().await {
                 Ok(opened) => {
                     let name = opened.name;
                     *self.status.lock() = Status {
@@ -180,7 +167,6 @@ impl Task {
                 }
                 Err(error) => {
                     let reason = match error {
-                        OpenError::Unavailable(line) if line == OLD_NODE => Reason::Said(line),
                         OpenError::Unavailable(line) => Reason::from_error_line(&line),
                         OpenError::Failed(error) => error.not_sent_reason(),
                     };
@@ -277,10 +263,7 @@ impl Task {
         self.status.lock().is_working = true;
         let mut is_revoked = false;
         while let Some((number, mut frame)) = take_frame(received, MAX_ANSWER_LINE_BYTES).map_err(invalid)? {
-            let mut answer: Answered = frame.get("answer").map_err(invalid)?;
-            if let Response::Reply(Reply::Line(line)) = answer.response {
-                answer.response = response_of_line(line);
-            }
+            let answer: Answered = frame.get("answer").map_err(invalid)?;
             if let Response::Failed(failure) = &answer.response {
                 self.dialer
                     .lost

@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use wiber_protocol::{
     chat::{
         calls::{Call, Changes, Declined, NewMessage, Reply},
-        conversation::people_of,
         people::NewsPosition,
         requests::{Action, Amendment, Cause, Failure, LabelledChanges, Request, Response},
     },
@@ -21,7 +20,7 @@ use wiber_protocol::{
 use crate::{
     Client, Inner, PublishError, Published, Refusal,
     attempts::Outcome,
-    call_link::{Attempt, CallLink, OLD_NODE},
+    call_link::{Attempt, CallLink},
     dialer::ClusterId,
     nodes::Node,
     reasons::{Reason, Reasons},
@@ -43,7 +42,7 @@ pub enum CallError {
     /// A node's error line, which another attempt would get too.
     #[error("{0}")]
     Rejected(String),
-    #[error("the nodes are older than 0.5.0: upgrade them")]
+    #[error("the nodes are too old for this call: upgrade them")]
     OldNodes,
     /// No node has served the call, and it has changed nothing.
     #[error("{0}")]
@@ -232,14 +231,6 @@ impl Client {
     }
 }
 
-/// Returns whether nodes before 0.5.0 can take the message as a publish.
-pub(crate) fn is_plain(message: &NewMessage) -> bool {
-    message.user.is_none()
-        && message.seen.is_none()
-        && !message.is_quiet
-        && people_of(&message.topic).is_some()
-}
-
 fn wrong_reply() -> RequestError {
     RequestError::Unknown("the node has answered with another kind of reply".to_owned())
 }
@@ -276,7 +267,7 @@ fn judge<T>(request: &Request, failure: Failure, is_open: bool) -> Outcome<Resul
     let not_done = |reason| Outcome::NotDone { reason, hint: None };
     match failure.cause {
         Cause::Unavailable | Cause::Revoked => not_done(Reason::from_error_line(&failure.line)),
-        Cause::Unsupported => not_done(Reason::Said(OLD_NODE.to_owned())),
+        Cause::Unsupported => not_done(Reason::Said(Refusal::Unsupported.to_string())),
         Cause::Unconfirmed => Outcome::Unknown {
             reason: Reason::from_error_line(&failure.line),
         },
@@ -323,6 +314,7 @@ impl Inner {
         while Instant::now() + needed < until {
             let outcome = match self.call_node(node, &call, until, cost).await {
                 Outcome::Done((Response::Failed(failure), _)) => {
+                    has_old |= failure.cause == Cause::Unsupported;
                     has_new |= failure.cause != Cause::Unsupported;
                     judge(&call, failure, is_open)
                 }
@@ -332,13 +324,6 @@ impl Inner {
             };
             match outcome {
                 Outcome::Done(result) => return result,
-                Outcome::NotDone {
-                    reason: Reason::Said(text),
-                    ..
-                } if text == OLD_NODE => {
-                    has_old = true;
-                    reasons.record_no_effect(node, Reason::Said(Refusal::Unsupported.to_string()));
-                }
                 Outcome::Unknown { reason } if call.is_change() => {
                     is_open = true;
                     reasons.record_unknown_outcome(node, reason);
@@ -352,13 +337,6 @@ impl Inner {
                     cause: Cause::Unauthorized,
                     line: denial,
                 }));
-            }
-            // Old nodes accept a plain direct message as a publish, so stop looking for an upgraded node.
-            if has_old
-                && !is_open
-                && matches!(&*call, Request::Call(Call::Send(message)) if is_plain(message))
-            {
-                return Err(RequestError::OldNodes);
             }
             let failed = node;
             (node, attempts) = (self.next_node_after(failed), attempts + 1);

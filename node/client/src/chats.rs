@@ -17,8 +17,7 @@ impl Client {
         request: Request,
         pick: fn(Response) -> Option<T>,
     ) -> Result<T, RoomError> {
-        self.request_as_backend(request, pick, Declined::NeedsUpdates)
-            .await
+        self.request_as_backend(request, pick).await
     }
 
     /// Gives a room up to 1 KiB of JSON, such as a title, or removes that. Makes the topic a room. Returns false if nothing

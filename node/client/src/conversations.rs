@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::{
     chat::{
         calls::{Call, Declined, NewMessage, Position, Reply},
-        conversation::{ConversationPage, HEADER_SENDER, Mark, check_person, people_of, topic_of},
+        conversation::{ConversationPage, Mark, check_person, people_of, topic_of},
         data::Data,
         list_lines::{ConversationCommand, ConversationQuery, ConversationReply},
         rooms::check_room,
@@ -16,9 +16,9 @@ use wiber_protocol::{
 };
 
 use crate::{
-    Client, DEFAULT_PUBLISH_DEADLINE, Publish, PublishError, Published, ReadError, RoomError,
+    Client, DEFAULT_PUBLISH_DEADLINE, PublishError, Published, ReadError, RoomError,
     backoff::Backoff,
-    calls::{CallError, is_plain},
+    calls::CallError,
     gathered::Batchable,
     link::Answer,
     own_connection::{ask_node, judge_reply},
@@ -28,8 +28,6 @@ use crate::{
     wire::Wire,
 };
 
-/// How long [`Client::send_direct`] waits for the sender's read marker to be updated.
-const READ_MARKER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A conversation watch checks whether its node is up to date each time that this many
 /// [`crate::ClientOptions::keepalive`] intervals have passed.
 const KEEPALIVES_BEFORE_PROBE: u32 = 2;
@@ -128,33 +126,16 @@ impl Client {
         let (until, mut new) = (Instant::now() + message.deadline, message.message.clone());
         new.id = message.id.clone().unwrap_or_else(|| self.make_id());
         let rejected = |line: &str| Err(PublishError::Rejected(explain_answer(line)));
-        match Box::pin(self.send_as_person(new.clone(), until, &mut 0)).await {
+        match Box::pin(self.send_as_person(new, until, &mut 0)).await {
             Ok(result) => result,
-            Err(CallError::OldNodes) if is_plain(&new) => Box::pin(self.send_to_old_nodes(&new, until)).await,
             Err(CallError::OldNodes) => rejected("ERR unknown"),
             Err(CallError::Declined(Declined::LostPosition | Declined::CannotTell)) => rejected(UNKNOWN_SEEN),
             Err(CallError::Declined(Declined::Denied)) => rejected(NOT_PERMITTED),
             Err(CallError::Declined(Declined::NotARoom)) => rejected(NOT_A_ROOM),
-            Err(error @ CallError::Declined(Declined::NeedsFormat)) => {
-                rejected(&format!("ERR needs_upgrade {error}"))
-            }
             Err(CallError::Rejected(reason)) => Err(PublishError::Rejected(reason)),
             Err(CallError::Unknown(reason)) => Err(PublishError::Unknown(reason)),
             Err(error) => Err(PublishError::Unavailable(error.to_string())),
         }
-    }
-
-    /// Nodes before 0.5.0 take the message and the marker as two commands.
-    async fn send_to_old_nodes(&self, new: &NewMessage, until: Instant) -> Result<Published, PublishError> {
-        let (topic, from) = (&new.topic, &new.person);
-        let publish = Publish::new(topic, new.body.clone()).header(HEADER_SENDER, from);
-        let published = self.inner.send_one(&publish, &new.id, until).await?;
-        if let Some(offset) = published.offset
-            && let Ok(Err(error)) = timeout(READ_MARKER_TIMEOUT, self.mark_read(topic, from, offset)).await
-        {
-            tracing::debug!("a message in {topic} is stored, but counts as unread for its sender: {error}");
-        }
-        Ok(published)
     }
 
     /// Records that `person` has read the conversation or room `topic` up to `offset`, and returns the marker's resulting
@@ -200,15 +181,9 @@ impl Client {
 
     /// Returns one page of a person's conversations, newest first, with their last messages and unread counts.
     pub async fn conversations(&self, query: &ConversationQuery) -> Result<ConversationPage, ReadError> {
-        let ask = async |query: ConversationQuery| {
-            let (consistency, line) = (query.consistency, ConversationCommand::List(query).line()?.into());
-            let judge = |Answer { reply, .. }| judge_reply(&reply, parse_page);
-            self.inner.ask_in_turn(&line, consistency, judge).await
-        };
-        match ask(query.clone()).await {
-            Err(error) if query.rooms && lacks_rooms(&error) => ask(without_rooms(query)).await,
-            page => page,
-        }
+        let line = ConversationCommand::List(query.clone()).line()?.into();
+        let judge = |Answer { reply, .. }| judge_reply(&reply, parse_page);
+        self.inner.ask_in_turn(&line, query.consistency, judge).await
     }
 
     /// Returns a watch that yields one page of a person's conversations, and yields it again whenever it changes.
@@ -217,8 +192,6 @@ impl Client {
         probe.after = Some("0-end".to_owned());
         Ok(ConversationWatch {
             line: ConversationCommand::Watch(query.clone()).line()?,
-            older_line: (ConversationCommand::Watch(without_rooms(query)).line().ok())
-                .filter(|_| query.rooms),
             probe: ConversationCommand::List(probe).line()?,
             client: self.clone(),
             node: self.inner.preferred_node(),
@@ -245,18 +218,6 @@ impl Client {
         }
     }
 
-    async fn begin_watch(
-        &self,
-        node: usize,
-        line: &[u8],
-        older_line: Option<&[u8]>,
-    ) -> ReadVerdict<(ConversationPage, Wire)> {
-        match (self.ask_on_new_connection(node, line).await, older_line) {
-            (Err(error), Some(line)) if lacks_rooms(&error) => self.ask_on_new_connection(node, line).await,
-            (answer, _) => answer,
-        }
-    }
-
     /// Sends `line` on a new connection, so that waiting for the answer delays no other command.
     async fn ask_on_new_connection(&self, node: usize, line: &[u8]) -> ReadVerdict<(ConversationPage, Wire)> {
         ask_node(&self.inner, node, None, line, parse_page).await
@@ -267,8 +228,6 @@ impl Client {
 pub struct ConversationWatch {
     client: Client,
     line: Vec<u8>,
-    /// The line for a node that knows no rooms.
-    older_line: Option<Vec<u8>>,
     /// A request that tests whether a node is up to date. It is a strong read of an empty page, which only an
     /// up-to-date node answers. The request needs no access right.
     probe: Vec<u8>,
@@ -293,17 +252,14 @@ impl ConversationWatch {
                         Err(error) => Err(Reason::Said(error.to_string())),
                     },
                 },
-                None => Box::pin(
-                    self.client
-                        .begin_watch(self.node, &self.line, self.older_line.as_deref()),
-                )
-                .await?
-                .map(|(reply, wire)| {
-                    let (client, node, probe) = (self.client.clone(), self.node, self.probe.clone());
-                    let outdated = tokio::spawn(async move { client.await_outdated(node, &probe).await });
-                    self.connection = Some((wire, AbortOnDropHandle::new(outdated)));
-                    reply
-                }),
+                None => Box::pin(self.client.ask_on_new_connection(self.node, &self.line))
+                    .await?
+                    .map(|(reply, wire)| {
+                        let (client, node, probe) = (self.client.clone(), self.node, self.probe.clone());
+                        let outdated = tokio::spawn(async move { client.await_outdated(node, &probe).await });
+                        self.connection = Some((wire, AbortOnDropHandle::new(outdated)));
+                        reply
+                    }),
             };
             match reply {
                 Ok(page) => {
@@ -317,17 +273,6 @@ impl ConversationWatch {
         }
         Err(ReadError::Unavailable(inner.format_reasons(&reasons)))
     }
-}
-
-/// Returns whether a node before 0.5.0 has refused the option `--rooms`. Its cluster has no rooms.
-fn lacks_rooms(error: &ReadError) -> bool {
-    matches!(error, ReadError::Rejected(line) if line.starts_with("ERR usage: CONVERSATIONS"))
-}
-
-fn without_rooms(query: &ConversationQuery) -> ConversationQuery {
-    let mut query = query.clone();
-    query.rooms = false;
-    query
 }
 
 fn parse_page(line: &str) -> Option<ConversationPage> {

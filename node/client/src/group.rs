@@ -270,7 +270,6 @@ pub struct MemberHandle {
 
 impl MemberHandle {
     /// Stops asking for further records. The member keeps the records that it has, and records in flight may still arrive.
-    /// Needs log format 3.
     pub fn drain(&self) {
         self.drain.cancel();
     }
@@ -298,7 +297,7 @@ impl MemberHandle {
     }
 
     /// Returns a lease for `record`. The program uses the lease to extend the record's deadline while it works. Returns
-    /// `None` if the record has no receipt, because the cluster is not in log format 3 yet.
+    /// `None` if the record has no receipt.
     pub fn lease(&self, record: &RecordDetails) -> Option<Lease> {
         self.leases
             .create_lease(self.client.group(&self.topic, &self.group), record)

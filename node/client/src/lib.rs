@@ -44,7 +44,6 @@ mod amendments;
 mod attempts;
 mod backoff;
 mod batch;
-mod call_compat;
 mod call_link;
 #[doc(hidden)]
 pub mod calls;
@@ -175,7 +174,7 @@ pub use crate::{
     ordered::{MAX_TOGETHER, Message, OrderedPublisher},
     origin::Restart,
     outside::{Connecting, ConnectingReader, Incoming, Outgoing, Outside},
-    people::{ErasedUser, NewsFeed, UserError},
+    people::{ErasedUser, UserError},
     publish::{DEFAULT_PUBLISH_DEADLINE, NewJob, Publish, PublishError, Published},
     read::{Read, ReadError, ReadFrom, ReadPage},
     read_all::ReadAll,

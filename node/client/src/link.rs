@@ -4,14 +4,11 @@
 //! The connection is opened for the first command and then kept open. If it fails, each waiting caller learns whether
 //! its command was sent.
 //!
-//! A `BATCH` with its messages counts as one command. An older node would store the messages one by one. So for the
-//! first batch on a connection, the client sends the messages only after the node has accepted the `BATCH` line.
+//! A `BATCH` with its messages counts as one command.
 //!
 //! If a change gets no answer but could still take effect, its connection is recorded as
 //! [lost](crate::lost). After the client has revoked that connection, it sends no further commands on it.
 //! The client replaces the connection once the earlier commands have been answered.
-
-mod format;
 
 use std::{
     collections::VecDeque,
@@ -39,8 +36,6 @@ use wiber_protocol::{
     revocation::{ConnectionName, REVOKED_REASON},
 };
 
-use self::format::KnownFormat;
-pub(crate) use self::format::{FormatRequirement, OLDER_FORMAT};
 use crate::{
     connection_error::ConnectionError,
     dialer::{ClusterId, ConnectionPurpose, Dialer, OpenError, OpenedConnection},
@@ -109,7 +104,6 @@ struct Request {
     answers: Vec<oneshot::Sender<Result<Answer, Failure>>>,
     /// If set, the commands are not sent to a node of another cluster.
     only_in: Option<ClusterId>,
-    verbs: FormatRequirement,
 }
 
 impl Request {
@@ -207,19 +201,7 @@ impl Link {
     /// Sends one command and waits for its complete answer, without a timeout.
     /// With `only_in`, fails if the node is in another cluster.
     pub(crate) async fn ask(&self, command: Bytes, only_in: Option<ClusterId>) -> Result<Answer, Failure> {
-        self.ask_checking_format(command, only_in, FormatRequirement::Unused)
-            .await
-    }
-
-    /// Like [`Self::ask`], but first checks the cluster's log format. If the command needs format 5 (`verbs` says so)
-    /// and the cluster has an older one, sends nothing and answers [`OLDER_FORMAT`].
-    pub(crate) async fn ask_checking_format(
-        &self,
-        command: Bytes,
-        only_in: Option<ClusterId>,
-        verbs: FormatRequirement,
-    ) -> Result<Answer, Failure> {
-        let mut answers = self.queue(command, 1, only_in, verbs).await?;
+        let mut answers = self.queue(command, 1, only_in).await?;
         let answered = answers.pop().expect("one answer for one command");
         answered
             .await
@@ -233,7 +215,7 @@ impl Link {
         commands: Bytes,
         count: usize,
     ) -> Result<Vec<AnswerReceiver>, Failure> {
-        self.queue(commands, count, None, FormatRequirement::Unused).await
+        self.queue(commands, count, None).await
     }
 
     async fn queue(
@@ -241,7 +223,6 @@ impl Link {
         commands: Bytes,
         count: usize,
         only_in: Option<ClusterId>,
-        verbs: FormatRequirement,
     ) -> Result<Vec<AnswerReceiver>, Failure> {
         let (answers, answered) = (0..count).map(|_| oneshot::channel()).unzip();
         match self
@@ -250,7 +231,6 @@ impl Link {
                 commands,
                 answers,
                 only_in,
-                verbs,
             })
             .await
         {
@@ -305,15 +285,6 @@ impl LinkTask {
     }
 }
 
-/// Whether the node of a connection accepts `BATCH`.
-enum BatchSupport {
-    Untried,
-    /// The client has sent a `BATCH` line and waits for the node to accept it. The value is the batch's messages, which
-    /// are not sent yet. No other command can be sent meanwhile.
-    Asked(Bytes),
-    Accepted,
-}
-
 /// An unanswered command.
 struct UnansweredCommand {
     /// Returns the answer to the caller.
@@ -334,10 +305,6 @@ struct Connection {
     lines: LineSplitter,
     /// The unanswered commands, oldest first.
     waiting: VecDeque<UnansweredCommand>,
-    batches: BatchSupport,
-    format: KnownFormat,
-    /// A request that is held back until the node has answered `FORMAT`. No other command is sent in the meantime.
-    held: Option<Request>,
     /// While the answer to a batch arrives, the number of its messages that are still unanswered.
     missing_parts: u64,
     /// The lines received so far of an incomplete answer.
@@ -365,9 +332,6 @@ impl Connection {
             sender: Sender::new(outgoing),
             lines: LineSplitter::new(MAX_ANSWER_LINE_BYTES),
             waiting: VecDeque::new(),
-            batches: BatchSupport::Untried,
-            format: KnownFormat::Unknown,
-            held: None,
             missing_parts: 0,
             arriving: Answer::default(),
             arrived_bytes: 0,
@@ -375,7 +339,7 @@ impl Connection {
         }
     }
 
-    fn send(&mut self, mut request: Request) {
+    fn send(&mut self, request: Request) {
         if request.answers.iter().all(oneshot::Sender::is_closed) {
             return;
         }
@@ -389,19 +353,7 @@ impl Connection {
         if self.waiting.is_empty() {
             self.alive_at = Instant::now();
         }
-        match self.format.allows(request.verbs) {
-            Some(true) => {}
-            Some(false) => return request.answer_without_sending(|| Ok(Answer::from_line(OLDER_FORMAT))),
-            None => {
-                self.held = Some(request);
-                return self.sender.queue(b"FORMAT\n");
-            }
-        }
         let is_batch = request.is_batch();
-        if is_batch && matches!(self.batches, BatchSupport::Untried) {
-            let line_bytes = request.first_line_bytes();
-            self.batches = BatchSupport::Asked(request.commands.split_off(line_bytes));
-        }
         self.sender.queue(&request.commands);
         let is_revocation = request.commands.starts_with(b"REVOKE ");
         let answers = request.answers.into_iter();
@@ -422,9 +374,7 @@ impl Connection {
             }
             let room = self.waiting.len() < MAX_IN_FLIGHT
                 && !self.is_revoked
-                && self.held.is_none()
-                && self.sender.unsent_bytes() < MAX_UNSENT_BYTES
-                && !matches!(self.batches, BatchSupport::Asked(_));
+                && self.sender.unsent_bytes() < MAX_UNSENT_BYTES;
             let stalled_at = self.alive_at + stall_timeout;
             let received = self.lines.buffer();
             received.reserve(READ_CHUNK_BYTES);
@@ -445,7 +395,7 @@ impl Connection {
                     Some(request) => self.send(request),
                     None => return ConnectionError::ClientDropped,
                 },
-                () = sleep_until(stalled_at), if !self.waiting.is_empty() || self.held.is_some() => {
+                () = sleep_until(stalled_at), if !self.waiting.is_empty() => {
                     return ConnectionError::NoAnswer(stall_timeout);
                 }
             }
@@ -479,12 +429,6 @@ impl Connection {
                 task.dialer.lost.mark_lost(self.name);
             }
             self.is_revoked |= line.strip_prefix("ERR unavailable ") == Some(REVOKED_REASON);
-            if self.waiting.is_empty()
-                && let Some(held) = self.held.take()
-            {
-                self.handle_format_answer(line, held);
-                continue;
-            }
             if self.waiting.front().is_some_and(|waiting| waiting.is_batch) && self.handle_batch_line(line) {
                 continue;
             }
@@ -512,21 +456,6 @@ impl Connection {
         Ok(())
     }
 
-    /// Handles the answer to `FORMAT`, and sends or refuses the request that was held back for this answer.
-    fn handle_format_answer(&mut self, line: &str, held: Request) {
-        self.format = KnownFormat::from_answer(line);
-        match self.format {
-            KnownFormat::HasJobs => {
-                self.batches = BatchSupport::Accepted;
-                self.send(held);
-            }
-            KnownFormat::Older(_) => held.answer_without_sending(|| Ok(Answer::from_line(OLDER_FORMAT))),
-            KnownFormat::Unknown => {
-                held.answer_without_sending(|| Err(Failure::NotSent(Reason::from_error_line(line))));
-            }
-        }
-    }
-
     /// Handles one line of the answer to a batch. Returns whether more lines follow.
     fn handle_batch_line(&mut self, line: &str) -> bool {
         if self.missing_parts > 0 {
@@ -534,27 +463,11 @@ impl Connection {
             self.missing_parts -= 1;
         } else if let Some(Reply::Batch { count }) = Reply::parse(line) {
             self.missing_parts = count.min(MAX_BATCH_RECORDS as u64);
-            if let BatchSupport::Asked(messages) =
-                std::mem::replace(&mut self.batches, BatchSupport::Accepted)
-            {
-                self.sender.queue(&messages);
-            }
         }
         self.missing_parts > 0
     }
 
     fn fail(&mut self, error: &ConnectionError) {
-        if let Some(held) = self.held.take() {
-            held.answer_without_sending(|| Err(Failure::NotSent(error.not_sent_reason())));
-        }
-        if matches!(self.batches, BatchSupport::Asked(_))
-            && !matches!(error, ConnectionError::Denied(_))
-            && let Some(batch) = self.waiting.pop_back()
-        {
-            let _ = batch
-                .answer
-                .send(Err(Failure::NotSent(Reason::Unreached(error.to_string()))));
-        }
         for UnansweredCommand { answer, .. } in self.waiting.drain(..) {
             let _ = answer.send(Err(match error {
                 ConnectionError::Denied(_) => Failure::NotSent(error.not_sent_reason()),

@@ -107,7 +107,7 @@ impl OrderedPublisher {
     ///
     /// Gives up when no message was acknowledged for the time `timeout`. The remaining messages then fail with
     /// [`PublishError::Unknown`] or [`PublishError::Unavailable`]. A message that failed with `Unknown` may still be
-    /// stored later. Below log format 5, it may even be stored after the messages of the next call.
+    /// stored later.
     ///
     /// All messages are in memory at the same time, so pass a bounded number.
     pub async fn publish(&mut self, messages: &[Message], timeout: Duration) -> Vec<PublishResult> {

@@ -7,7 +7,7 @@ use wiber_protocol::line::Reply;
 use crate::{
     Inner, ReadError, Refusal,
     connection_error::ConnectionError,
-    dialer::{ClusterId, ConnectionPurpose},
+    dialer::ConnectionPurpose,
     read::ReadVerdict,
     reasons::{Reason, Reasons},
     refusal::is_from_old_node,
@@ -23,11 +23,6 @@ pub(crate) struct OwnConnection {
 }
 
 impl OwnConnection {
-    /// Returns the id of the cluster that answered the last command.
-    pub(crate) fn cluster(&self) -> Option<&ClusterId> {
-        self.wire.as_ref()?.cluster.as_ref()
-    }
-
     /// Asks one node after the other until `parse` accepts an answer, for at most the timeout of a read. Cancel safe.
     pub(crate) async fn ask<T>(
         &mut self,

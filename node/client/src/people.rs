@@ -6,9 +6,9 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use wiber_protocol::{
     chat::{
-        calls::{Call, Declined, Reply},
+        calls::{Call, Reply},
         list_lines::ConversationQuery,
-        people::{NewsPage, NewsPosition, PeopleCommand, PeopleReply, Removal},
+        people::{PeopleCommand, PeopleReply, Removal},
     },
     gateway::Refusing,
     line::{Consistency, LineError},
@@ -17,11 +17,9 @@ use wiber_protocol::{
 use crate::{
     Client, DEFAULT_PUBLISH_DEADLINE, ReadError, RoomError, TopicError,
     attempts::{GaveUp, Idempotency, Outcome},
-    dialer::ClusterId,
     gathered::Batchable,
     link::Answer,
-    own_connection::{OwnConnection, judge_reply},
-    refusal::is_from_old_node,
+    own_connection::judge_reply,
 };
 
 /// Why a user was not removed, or why conversations were not erased. It is safe to call again.
@@ -92,7 +90,6 @@ impl Client {
             RemovalQuery::answers(line)?.pop()
         }) {
             Ok(Ok(removal)) => Outcome::Done(Ok(removal.at_ms)),
-            Ok(Err(reason)) if is_from_old_node(reply) => Outcome::NotDone { reason, hint: None },
             Ok(Err(_)) => self.inner.judge_failure(reply),
             Err(error) => Outcome::Done(Err(error)),
         };
@@ -141,8 +138,6 @@ impl Client {
             };
             let step = match self.call_as_backend(call, Reply::erased).await {
                 Ok(step) => step,
-                // Nodes before 0.5.0 have no rooms.
-                Err(RoomError::Declined(Declined::NeedsFormat)) => break,
                 Err(RoomError::Unconfirmed(reasons)) => return Err(UserError::Unconfirmed(reasons)),
                 Err(RoomError::Rejected(line)) => return Err(UserError::Rejected(line)),
                 Err(error) => return Err(UserError::Rejected(error.to_string())),
@@ -189,59 +184,13 @@ impl Client {
         protected.map_or(Ok(erased), |reason| Err(UserError::Rejected(reason)))
     }
 
-    /// Tells one node why a gateway refuses all users. A node before 0.5.0 ignores it.
+    /// Tells one node why a gateway refuses all users.
     #[doc(hidden)]
     pub async fn report_refusing(&self, command: Refusing) -> Result<(), ReadError> {
-        let parse = |line: &str| (line == Refusing::NOTED || is_from_old_node(line)).then_some(());
+        let parse = |line: &str| (line == Refusing::NOTED).then_some(());
         let judge = |Answer { reply, .. }| judge_reply(&reply, parse);
         self.inner
             .ask_in_turn(&command.line().into(), Consistency::Local, judge)
-            .await
-    }
-
-    /// Watches, over one connection, for changes to conversations and for removed users.
-    pub fn follow_news(&self) -> NewsFeed {
-        NewsFeed {
-            client: self.clone(),
-            connection: OwnConnection::default(),
-            position: None,
-            cluster: None,
-        }
-    }
-}
-
-/// A feed of the changes of conversations and the removals of users; made by [`Client::follow_news`].
-pub struct NewsFeed {
-    client: Client,
-    connection: OwnConnection,
-    position: Option<NewsPosition>,
-    /// The id of the cluster that `position` refers to.
-    cluster: Option<ClusterId>,
-}
-
-impl NewsFeed {
-    /// Returns the next page of conversation changes and user removals. The page is empty if nothing happens for a
-    /// second.
-    ///
-    /// The first call only sets the feed's starting position, and returns an empty page. After an error, the next call
-    /// continues at the same position. Cancel safe.
-    pub async fn next(&mut self) -> Result<NewsPage, ReadError> {
-        let mut page = self.request_page(self.position).await?;
-        if self.position.is_some() && self.connection.cluster() != self.cluster.as_ref() {
-            page = self.request_page(None).await?;
-            (page.lost, page.next.removals) = (true, 0);
-        }
-        (self.position, self.cluster) = (Some(page.next), self.connection.cluster().cloned());
-        Ok(page)
-    }
-
-    async fn request_page(&mut self, after: Option<NewsPosition>) -> Result<NewsPage, ReadError> {
-        let parse = |line: &str| match PeopleReply::parse(line)? {
-            PeopleReply::News(page) => Some(page),
-            _ => None,
-        };
-        self.connection
-            .ask(&self.client.inner, &PeopleCommand::News(after).line()?, parse)
             .await
     }
 }

@@ -22,7 +22,7 @@ pub use self::job::NewJob;
 use crate::{
     Client, Inner,
     attempts::{GaveUp, Outcome},
-    link::{Answer, FormatRequirement},
+    link::Answer,
     reasons::Reason,
     refusal::{Refusal, explain_answer},
 };
@@ -130,10 +130,6 @@ impl Publish {
         self.id.clone().unwrap_or_else(|| client.make_id())
     }
 
-    pub(crate) fn has_expectation(&self) -> bool {
-        self.expect.or(self.options.expect_key).is_some()
-    }
-
     /// Returns the size of body, key and headers.
     pub(crate) fn size_bytes(&self) -> usize {
         let headers = self.headers.iter().map(|(key, value)| key.len() + value.len());
@@ -198,7 +194,7 @@ pub struct Published {
     /// [`Client::publish`] has two more cases: it returns `None` for a duplicate, and can return `None` if a follower
     /// answered.
     pub offset: Option<u64>,
-    /// The record's Lamport time. `None` for a duplicate. From log format 5 on, also `None` for a [`NewJob`].
+    /// The record's Lamport time. `None` for a duplicate, and for a [`NewJob`].
     pub logical_time: Option<u64>,
     /// Whether the cluster already had a message with this id, for example because the answer to an earlier attempt was
     /// lost.
@@ -214,7 +210,7 @@ impl Published {
             || (self.offset.is_none() && self.serial().is_some())
     }
 
-    /// Returns the job's serial number, if this is the answer to an enqueue. Nodes send one from log format 5 on.
+    /// Returns the job's serial number, if this is the answer to an enqueue.
     pub(crate) fn serial(&self) -> Option<u64> {
         match JobReply::parse(&self.line)? {
             JobReply::Enqueued(job) => job.serial,
@@ -341,9 +337,7 @@ impl Client {
             text,
         };
         command.write(&mut line).map_err(rejected_error)?;
-        self.inner
-            .publish_command(&id, None, &line.into(), FormatRequirement::Unused, until)
-            .await
+        self.inner.publish_command(&id, None, &line.into(), until).await
     }
 }
 
@@ -353,14 +347,8 @@ pub(crate) fn rejected_error(error: LineError) -> PublishError {
 
 impl Inner {
     pub(crate) async fn send_one(&self, publish: &Publish, id: &str, until: Instant) -> PublishResult {
-        self.publish_command(
-            id,
-            publish.expect,
-            &publish.encode(id)?,
-            publish.format_requirement(),
-            until,
-        )
-        .await
+        self.publish_command(id, publish.expect, &publish.encode(id)?, until)
+            .await
     }
 
     async fn publish_command(
@@ -368,12 +356,11 @@ impl Inner {
         id: &str,
         expect: Option<u64>,
         command: &Bytes,
-        verbs: FormatRequirement,
         until: Instant,
     ) -> PublishResult {
         let judge =
             |answer: &Answer, may_be_stored| self.judge_attempt(id, expect, &answer.reply, may_be_stored);
-        self.retry_job_command(command, verbs, until, judge).await?
+        self.retry_idempotent(command, until, judge).await?
     }
 
     /// Like [`Self::judge_publish`], after earlier attempts that `may_be_stored`.

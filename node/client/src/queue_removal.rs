@@ -60,7 +60,7 @@ pub async fn purge(client: &Client, queue: &str) -> Result<(), RemovalError> {
         .map_err(RemovalError::JobsLeft)
 }
 
-/// Cancels the jobs that the purge leaves: from log format 7 on, only the dead ones. Dead jobs come last, because a running job can die meanwhile.
+/// Cancels the jobs that the purge leaves, which are the dead ones. Dead jobs come last, because a running job can die meanwhile.
 async fn cancel_remaining(client: &Client, queue: &str) -> Result<(), WorkError> {
     for state in [JobStatus::Running, JobStatus::Delayed, JobStatus::Dead] {
         let left = client.find_queue(queue).await?.unwrap_or_default();

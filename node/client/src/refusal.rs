@@ -4,8 +4,6 @@
 
 use wiber_protocol::line::Reply;
 
-use crate::link::OLDER_FORMAT;
-
 pub(crate) const UNKNOWN_SEEN: &str = "ERR unknown_seen";
 pub(crate) const NOT_PERMITTED: &str = "ERR not_permitted";
 pub(crate) const NOT_A_ROOM: &str = "ERR not_a_room";
@@ -45,9 +43,6 @@ pub enum Refusal {
     /// The node runs a release that lacks the command or one of its options.
     #[error("the node's release is too old for this request; upgrade all nodes")]
     Unsupported,
-    /// An option of a job needs log format 5.
-    #[error("a job can have a priority, a unique name or its own limit of attempts only after that")]
-    OlderFormat,
     /// The queue of a job does not exist.
     #[error("the queue does not exist; declare it")]
     NoQueue,
@@ -89,7 +84,6 @@ impl Refusal {
             Reply::Refused { text } if text.starts_with("already_stored ") => Self::AlreadyStored,
             Reply::NoSuchGroup { .. } => Self::NoQueue,
             _ if line.starts_with(NO_MEMORY_PREFIX) => Self::NoMemory,
-            _ if line == OLDER_FORMAT => Self::OlderFormat,
             _ if line == UNSUPPORTED_TEXT => Self::Unsupported,
             _ if line == NOT_PERMITTED => Self::NotPermitted,
             _ if line == NOT_A_ROOM => Self::NotARoom,

@@ -2,7 +2,7 @@
 //!
 //! Before the client sends a change, it has the cluster revoke the connections that it has lost. So once a call has
 //! succeeded, none of its earlier attempts can take effect, however long a frozen node or the network has delayed them.
-//! Needs log format 5.
+//!
 
 use tokio::time::{Instant, timeout_at};
 use wiber_protocol::{
@@ -33,9 +33,7 @@ impl Inner {
             let mut line = Vec::new();
             ConnectionCommand::Revoke(names.to_vec()).write(&mut line);
             let reply = node.publishes.ask(line.into(), None).await?.reply;
-            // Also accept `ERR unknown` from an older node. A cluster that contains an older node is below log format
-            // 5, so it cannot revoke connections at all.
-            if !matches!(WorkReply::parse(&reply), Some(WorkReply::Revoked(_))) && reply != "ERR unknown" {
+            if !matches!(WorkReply::parse(&reply), Some(WorkReply::Revoked(_))) {
                 return Err(Reason::from_error_line(&reply));
             }
             self.dialer

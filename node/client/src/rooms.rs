@@ -36,20 +36,14 @@ impl Client {
         call: Call,
         pick: fn(Reply) -> Option<T>,
     ) -> Result<T, RoomError> {
-        self.request_as_backend(
-            call.into(),
-            |response| pick(response.reply()?),
-            Declined::NeedsFormat,
-        )
-        .await
+        self.request_as_backend(call.into(), |response| pick(response.reply()?))
+            .await
     }
 
-    /// `too_old` is the refusal if the nodes lack the request.
     pub(crate) async fn request_as_backend<T>(
         &self,
         request: Request,
         pick: impl FnOnce(Response) -> Option<T>,
-        too_old: Declined,
     ) -> Result<T, RoomError> {
         request.check().map_err(RoomError::Invalid)?;
         let time = if request.is_change() {
@@ -61,7 +55,7 @@ impl Client {
         result.map_err(|error| match error.into() {
             CallError::Declined(cause @ Declined::Overloaded) => RoomError::Unconfirmed(cause.to_string()),
             CallError::Declined(cause) => RoomError::Declined(cause),
-            CallError::OldNodes => RoomError::Declined(too_old),
+            CallError::OldNodes => RoomError::Declined(Declined::NeedsFormat),
             CallError::Rejected(line) => RoomError::Rejected(line),
             CallError::Unavailable(reasons) | CallError::Unknown(reasons) => RoomError::Unconfirmed(reasons),
         })
@@ -76,12 +70,8 @@ impl Client {
         change: impl Into<GrantChange>,
     ) -> Result<Participant, RoomError> {
         let request = Request::add_participant(room.to_owned(), user.to_owned(), change.into());
-        self.request_as_backend(
-            request,
-            |response| response.reply()?.joined(),
-            Declined::NeedsFormat,
-        )
-        .await
+        self.request_as_backend(request, |response| response.reply()?.joined())
+            .await
     }
 
     /// Removes a participant, who gets no later message. Returns false if the user was not in the room.

@@ -18,7 +18,7 @@ use crate::{
 /// A handle for the schedules of one queue, or of the whole cluster.
 ///
 /// A schedule can be identified in two ways: by its name in the cluster, or by its name within its queue. Only a handle
-/// for a queue can declare, pause, resume and run a schedule. A handle for a queue needs log format 5.
+/// for a queue can declare, pause, resume and run a schedule.
 ///
 /// ```no_run
 /// # async fn example(client: &wiber_client::Client) -> Result<(), wiber_client::ScheduleError> {

@@ -23,7 +23,7 @@ use wiber_protocol::{
 use self::{
     order::ReorderBuffer,
     position::Position,
-    task::{Audited, DeletionLines, SubscriptionTask},
+    task::{Audited, SubscriptionTask},
 };
 use crate::{Client, Detailed, Inner, Meter, Restart, detailed::Queued, origin::Origin, witness::Witness};
 
@@ -126,7 +126,7 @@ impl Subscribe {
     /// The report is a [`SubscriptionEvent::Skipped`] whose `from` and `to` are the same Lamport time. It means that
     /// some records after that time can be missing. The rest are still delivered.
     ///
-    /// Nodes before 0.4.0 do not send this report. A subscription to a single topic always reports its losses.
+    /// A subscription to a single topic always reports its losses.
     #[must_use]
     pub fn deletions(mut self) -> Self {
         self.deletions = true;
@@ -239,7 +239,7 @@ impl Subscription {
             unconfirmed: None,
             pending_restart: None,
             is_table: subscribe.table,
-            deletions: (subscribe.deletions && !pattern.is_literal()).then_some(DeletionLines::Asked),
+            deletions: subscribe.deletions && !pattern.is_literal(),
             pattern,
             keys,
             order: subscribe

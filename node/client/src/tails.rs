@@ -3,8 +3,6 @@
 //!
 //! A *tail* is a subscription without a task or a connection of its own. It cannot make its node send more slowly, so
 //! it always starts at the topic's end. The program fetches older records separately, page by page.
-//!
-//! Tails use only the ordinary subscription commands, so they also work with older nodes.
 
 mod ends;
 mod positions;

@@ -21,7 +21,7 @@ pub struct TopicChange {
     op: TopicAction,
     id: Option<String>,
     deadline: Duration,
-    /// A last option, which older nodes do not know.
+    /// A last option.
     flag: Option<&'static str>,
 }
 
@@ -47,14 +47,14 @@ impl TopicChange {
     }
 
     /// If `only_own` is true, the client cannot cancel another user's job, even if it has the right to manage the
-    /// queue. Nodes before 0.4.0 ignore this setting.
+    /// queue.
     #[must_use]
     pub fn only_own(mut self, only_own: bool) -> Self {
         self.flag = (only_own && matches!(self.op, TopicAction::Cancel { .. })).then_some("--own");
         self
     }
 
-    /// Returns a purge of `queue` that, from log format 7 on, also cancels its running and delayed jobs.
+    /// Returns a purge of `queue` that also cancels its running and delayed jobs.
     #[must_use]
     pub fn purge_with_jobs(queue: &str) -> Self {
         Self {

@@ -23,9 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::position::{PositionCommand, PositionLine};
 
 pub use self::audit::{Audit, AuditStep};
-use crate::{
-    Client, Inner, dialer::ClusterId, own_connection::ask_node, refusal::is_from_old_node, wire::Wire,
-};
+use crate::{Client, Inner, dialer::ClusterId, own_connection::ask_node, wire::Wire};
 
 /// A reader is *stale* if it may lack a record that was committed this long ago.
 pub const STALE_AFTER: Duration = Duration::from_secs(12);
@@ -156,11 +154,8 @@ impl Shared {
         loop {
             let (asked_at, seen, is_new) = (Instant::now(), self.seen.load(Relaxed), kept.is_none());
             let line = PositionCommand::Position(last.and_then(|last| last.mark)).line();
-            let parse = |line: &str| match PositionLine::parse(line) {
-                None => is_from_old_node(line).then_some(None),
-                position => Some(position),
-            };
-            let Ok(Ok((position, mut wire))) = ask_node(&client, node, kept.take(), &line, parse).await
+            let Ok(Ok((position, mut wire))) =
+                ask_node(&client, node, kept.take(), &line, PositionLine::parse).await
             else {
                 node = client.next_node_after(node);
                 sleep(backoff.next()).await;
@@ -169,9 +164,8 @@ impl Shared {
             backoff.reset();
             let proof = Proof {
                 asked_at,
-                // Nodes before 0.5.0 can prove nothing, and every connection has reached the index 0.
-                log_index: position.map_or(0, |position| position.log_index),
-                now_us: position.map(|position| position.now_us),
+                log_index: position.log_index,
+                now_us: Some(position.now_us),
                 node,
                 history: (wire.cluster.clone(), self.rewinds.borrow().count),
             };
@@ -201,16 +195,10 @@ impl Shared {
 
     /// Publishes `proof`. `seen` is the highest index that the gateway knew before it asked, and `last` has the mark that
     /// it has sent.
-    fn accept(
-        &self,
-        mut proof: Proof,
-        position: Option<PositionLine>,
-        seen: u64,
-        last: &mut Option<PositionLine>,
-    ) {
+    fn accept(&self, mut proof: Proof, position: PositionLine, seen: u64, last: &mut Option<PositionLine>) {
         let mut current = self.proof();
-        let is_rewound = current.history.0 == proof.history.0
-            && position.is_some_and(|position| position.has_diverged || position.log_index < seen);
+        let is_rewound =
+            current.history.0 == proof.history.0 && (position.has_diverged || position.log_index < seen);
         if is_rewound {
             tracing::warn!(
                 "the cluster lacks entries that this gateway has seen, as after older data folders were put back; \
@@ -228,10 +216,8 @@ impl Shared {
             *last = None;
         }
         self.seen.fetch_max(proof.log_index, Relaxed);
-        if let Some(position) = position {
-            let mark = position.mark.or(last.and_then(|last| last.mark));
-            *last = Some(PositionLine { mark, ..position });
-        }
+        let mark = position.mark.or(last.and_then(|last| last.mark));
+        *last = Some(PositionLine { mark, ..position });
         *current = proof;
     }
 }

@@ -134,7 +134,7 @@ pub struct QueueList {
     /// Up to 100 of the matching queues, sorted by their worst problem and then by name. A queue whose name equals the
     /// filter comes first.
     pub queues: Vec<QueueRow>,
-    /// Whether the cluster keeps the details of each job, which it does from log format 5 on.
+    /// Always true. The dashboard of the previous release shows the details of jobs only then.
     pub has_records: bool,
 }
 

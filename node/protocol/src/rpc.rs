@@ -33,53 +33,9 @@ use crate::{
 };
 
 const VERSION: u8 = 1;
-/// The newest frame version that this program reads. A node sends a frame only if the receiver's [`Hello`] announced a
-/// version that includes the frame. The reason is that released nodes close the connection on any unknown frame.
-///
-/// | value | frames |
-/// |---|---|
-/// | 1 | those of the first release, without [`Hello`] |
-/// | 2 | and [`Hello`], [`HistoryRequest`] |
-/// | 3 | and entries, snapshots and forwarded records in log format 2, [`Request::DiskSpace`] |
-/// | 4 | and connections that carry the messages of NATS clients |
-/// | 5 | and entries and snapshots in log format 3, [`Request::Entries`], [`Request::Grants`] |
-/// | 6 | and [`Request::FollowersRead`] |
-/// | 7 | and [`Request::Advance`], [`Request::Withdraw`] |
-/// | 8 | and [`Request::Configuration`], [`Request::DiskReport`], [`Request::Cut`] |
-/// | 9 | and [`Request::MissingBackups`] |
-/// | 10 | and [`Request::Found`] |
-/// | 11 | and [`Request::ShortOfMemory`], [`Request::IsLocated`], [`PublishOutcome::NoMemory`] |
-/// | 12 | and [`Header::has_no_readers`] |
+/// The frame version that this program reads. A node closes the connection on any unknown frame. So a new frame raises
+/// this number, and is sent only to a node whose [`Hello`] has announced it.
 pub const FRAMES: u32 = 12;
-/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Header::has_no_readers`].
-pub const READERS_FRAMES: u32 = 12;
-/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::ShortOfMemory`] and
-/// [`PublishOutcome::NoMemory`].
-pub const MEMORY_FRAMES: u32 = 11;
-/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::Found`].
-pub const FOUND_FRAMES: u32 = 10;
-/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::MissingBackups`].
-pub const MISSING_BACKUPS_FRAMES: u32 = 9;
-/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::Configuration`].
-pub const CONFIGURATION_FRAMES: u32 = 8;
-/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::DiskReport`].
-pub const DISK_REPORT_FRAMES: u32 = 8;
-/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::Cut`].
-pub const CUT_FRAMES: u32 = 8;
-/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::Advance`].
-pub const ADVANCE_FRAMES: u32 = 7;
-/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::FollowersRead`].
-pub const FOLLOWERS_READ_FRAMES: u32 = 6;
-/// The first version of the protocol between nodes ([`FRAMES`]) that supports log format 2.
-pub const FORMAT_2_FRAMES: u32 = 3;
-/// The first version of the protocol between nodes ([`FRAMES`]) that supports log format 3.
-pub const FORMAT_3_FRAMES: u32 = 5;
-/// The first version of the protocol between nodes ([`FRAMES`]) that has the connections for NATS messages.
-pub const NATS_FRAMES: u32 = 4;
-/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::Entries`].
-pub const REPAIR_FRAMES: u32 = 5;
-/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::Grants`].
-pub const GRANTS_FRAMES: u32 = 5;
 const FLAG_RESPONSE: u8 = 1;
 const FLAG_TRACED: u8 = 2;
 const FLAG_NO_READERS: u8 = 4;

@@ -56,6 +56,8 @@ pub const DEFAULT_MAX_ENDED_JOBS: u64 = 5_000_000;
 
 /// The log format of new clusters.
 pub const NEWEST_LOG_FORMAT: u32 = 8;
+/// The log format of the previous release. Logs in older formats are replayed, and switched before anything is served.
+pub const OLDEST_SERVED_FORMAT: u32 = 8;
 const _: () = assert!(
     crate::settings::newest_format() <= NEWEST_LOG_FORMAT,
     "a setting has a newer log format: raise `NEWEST_LOG_FORMAT`"
@@ -64,18 +66,26 @@ const _: () = assert!(
 /// set.
 pub const PIN_VARIABLE: &str = "WIBER_MAX_LOG_FORMAT";
 
-/// The error for a value of [`PIN_VARIABLE`] that is not a log format.
+/// The error for a value of [`PIN_VARIABLE`] that this version cannot keep to.
 #[derive(Debug, thiserror::Error)]
-#[error("{PIN_VARIABLE} must be the number of a log format, such as 3, not `{0}`")]
-pub struct BadPin(String);
+pub enum BadPin {
+    #[error("{PIN_VARIABLE} must be the number of a log format, such as {OLDEST_SERVED_FORMAT}, not `{0}`")]
+    NoFormat(String),
+    #[error(
+        "{PIN_VARIABLE} is {0}, but this version switches every cluster to log format {OLDEST_SERVED_FORMAT}, which \
+         cannot be undone: take a backup with the old programs, and then remove the variable"
+    )]
+    TooOld(u32),
+}
 
 /// Parses the value of [`PIN_VARIABLE`]. An empty value pins nothing.
 pub fn parse_pin(value: Option<OsString>) -> Result<Option<u32>, BadPin> {
     let text = value.unwrap_or_default().to_string_lossy().into_owned();
     match text.parse() {
-        Ok(format @ 1..) => Ok(Some(format)),
+        Ok(format @ OLDEST_SERVED_FORMAT..) => Ok(Some(format)),
+        Ok(format @ 1..) => Err(BadPin::TooOld(format)),
         _ if text.is_empty() => Ok(None),
-        _ => Err(BadPin(text)),
+        _ => Err(BadPin::NoFormat(text)),
     }
 }
 
@@ -244,6 +254,11 @@ crate::wire! { Compact:
 }
 
 impl Upkeep {
+    /// Returns whether a log in this format can store [`Self::Gap`].
+    pub fn can_store_gap(format: u32) -> bool {
+        format >= crate::restore::RESTORE_FORMAT
+    }
+
     pub fn encode(self) -> Bytes {
         let mut out = BytesMut::new();
         match self {

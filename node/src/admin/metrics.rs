@@ -21,7 +21,6 @@ use wiber_telemetry::metrics::{Kind, Page};
 pub(crate) use self::{
     groups::{add_troubled_groups, render_jobs, render_sleeping_jobs, render_troubles},
     names::render_names,
-    times::render_legacy_names,
 };
 
 /// Returns the node's metrics. `rpcs_left_out` is the number of RPCs that are missing in the trace because of

@@ -16,13 +16,12 @@ pub(super) async fn handle(
     MonitorAccess(report): MonitorAccess,
     Query(query): Query<Vec<(String, String)>>,
 ) -> Response {
-    let (mut all_topics, mut older_names) = (false, true);
+    let mut all_topics = false;
     for (name, value) in &query {
         match (name.as_str(), value.as_str()) {
             ("topics", "recent" | "all") => all_topics = value == "all",
-            ("names", "current" | "all") => older_names = value == "all",
-            ("topics" | "names", _) => {
-                let reason = "`topics` must be `recent` or `all`, and `names` must be `current` or `all`\n";
+            ("topics", _) => {
+                let reason = "`topics` must be `recent` or `all`\n";
                 return (StatusCode::BAD_REQUEST, reason).into_response();
             }
             // Ignore unknown parameters, because existing scrapers may send parameters of their own.
@@ -44,9 +43,6 @@ pub(super) async fn handle(
         metrics::render_sleeping_jobs(&mut page, &status, &findings);
         metrics::render_troubles(&mut page, &status, &findings.troubles);
         metrics::render_names(&mut page, &report.figure_totals());
-        if older_names {
-            metrics::render_legacy_names(&mut page, &status);
-        }
         let expiry = "wiber_certificate_expiry_timestamp_seconds";
         page.gauge(
             expiry,

@@ -12,7 +12,7 @@ use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 
 use super::{Refusal, login::OperatorAccess, post::json_body, upkeep::answer};
 
-const EXAMPLE: &str = r#"send JSON such as {"log_format": 3}"#;
+const EXAMPLE: &str = r#"send JSON such as {"log_format": 8}"#;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -33,14 +33,13 @@ pub(super) async fn post(
 async fn switch(controls: &Controls, headers: &HeaderMap, body: Body) -> Result<Value, Refusal> {
     let Request { log_format } = serde_json::from_slice(&json_body(headers, body, EXAMPLE).await?)
         .map_err(|error| (StatusCode::BAD_REQUEST, format!("{error}: {EXAMPLE}")))?;
-    if !(1..=NEWEST_LOG_FORMAT).contains(&log_format) {
-        let reason = format!("this node knows the log formats 1 to {NEWEST_LOG_FORMAT}");
+    if log_format > NEWEST_LOG_FORMAT {
+        let reason = format!("this node knows the log formats up to {NEWEST_LOG_FORMAT}");
         return Err((StatusCode::BAD_REQUEST, reason));
     }
     let switched = controls.switch_format(log_format).await;
     let (before, now) = switched.map_err(|error| match error {
         SwitchError::NotLeading => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
-        SwitchError::OldGateway(..) => (StatusCode::CONFLICT, error.to_string()),
         SwitchError::Blocked(_) => {
             let reason = format!("not every member is known to read log format {log_format}: {error}");
             (StatusCode::CONFLICT, reason)

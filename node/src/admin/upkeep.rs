@@ -11,7 +11,7 @@ use axum::{
     routing::{get, post},
 };
 use serde_json::{Value, json};
-use wiber_broker::{Cancelled, CleanError, EraseError, platform::runtime};
+use wiber_broker::{CleanError, EraseError, platform::runtime};
 
 use super::{
     Refusal,
@@ -64,9 +64,7 @@ async fn clean(OperatorAccess(controls): OperatorAccess, headers: HeaderMap, bod
     answer(async {
         json_body(&headers, body, EXAMPLE).await?;
         let index = controls.clean().await.map_err(|error| match error {
-            CleanError::NotNow(EraseError::DiskFull(_)) | CleanError::OldFormat(_) => {
-                (StatusCode::CONFLICT, error.to_string())
-            }
+            CleanError::NotNow(EraseError::DiskFull(_)) => (StatusCode::CONFLICT, error.to_string()),
             error => unavailable(error),
         })?;
         Ok(json!({ "index": index }))
@@ -78,10 +76,8 @@ async fn cancel(OperatorAccess(controls): OperatorAccess, headers: HeaderMap, bo
     answer(async {
         json_body(&headers, body, EXAMPLE).await?;
         let cancelled = controls.cancel_clean().await.map_err(unavailable)?;
-        Ok(json!({
-            "cancelled": cancelled != Cancelled::Nothing,
-            "may_resume": cancelled == Cancelled::ByThisLeader,
-        }))
+        // The `wiber` of the previous release needs the second key.
+        Ok(json!({ "cancelled": cancelled, "may_resume": false }))
     })
     .await
 }

@@ -88,7 +88,6 @@ pub(super) fn write_error_line(error: WriteError) -> Vec<u8> {
         .write(out),
         WriteError::ForeignReceipt => WorkRefusal::ReceiptExpired.write(Expiry::Foreign, out),
         WriteError::NotDelayed(id) => Reply::NotDelayed { id: &id }.write(out),
-        WriteError::NeedsUpgrade(reason) => WorkRefusal::NeedsUpgrade.write(reason, out),
         WriteError::Invalid(error) => error.write(out),
         WriteError::Unreadable(_) | WriteError::UnreadableJob(_) => {
             let reason = &error.to_string();

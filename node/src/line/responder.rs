@@ -18,7 +18,7 @@ use futures_util::FutureExt as _;
 use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
-    BegunPull, JobWaits, Key, Membership, RevokeError, Session, Submitted, budget::output::Account,
+    BegunPull, JobWaits, Key, RevokeError, Session, Submitted, budget::output::Account, delivery::Membership,
     platform::pauses::yield_if_slice_used,
 };
 use wiber_protocol::{
@@ -314,7 +314,7 @@ impl Responder<'_> {
             Command::Unsub { pattern } => self.unsub(pattern).await?,
             Command::History { topic, count } => self.history(topic, count).await?,
             Command::Read(read) => self.read(&read, u64::MAX).await?,
-            Command::Nack { topic, group, offset } => self.nack(topic, group, offset).await,
+            Command::Nack { topic, group, offset } => self.nack(topic, group, offset),
             Command::Work(work) => Box::pin(self.answer_work_request(work, deliveries)).await?,
             Command::Groups { pattern } => {
                 let (pattern, end) = (parsed(pattern), |count| Reply::GroupsEnd { count });

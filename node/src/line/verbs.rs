@@ -56,7 +56,7 @@ pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, CommandError> {
         | "TAKEN" | "HOLD" => wrap(JobsCommand::parse(line), Request::Jobs),
         "SCHEDULE" | "SCHEDULES" => wrap(ScheduleCommand::parse(line), Request::Schedule),
         "CONVERSATIONS" | "MARK" => wrap(ConversationCommand::parse(line), Request::Conversation),
-        "NEWS" | "REMOVE" | "REMOVED" | "RELAY" => wrap(PeopleCommand::parse(line), Request::People),
+        "REMOVE" | "REMOVED" | "RELAY" => wrap(PeopleCommand::parse(line), Request::People),
         "SEND" | "ROOM" | "ROOMS" | "BLOCK" | "UNBLOCK" | "DELETE" | "ERASE" | "CALL" => {
             Some(Ok(Request::Call(call_lines::parse_request(line).map(Box::new))))
         }

@@ -17,7 +17,6 @@ use wiber_protocol::{
     config::{ConfigError, ConfigFile, NodeEntry},
     lock::StartedBy,
     status::ClockFault,
-    upkeep::NEWEST_LOG_FORMAT,
 };
 use wiber_telemetry::log::LogFormat;
 
@@ -99,9 +98,6 @@ pub(crate) struct Args {
     /// How long a certificate is valid that the node signs itself. Tests of its renewal shorten this
     #[arg(long, hide = true, default_value_t = crate::security::OWN_CERTIFICATE_LIFETIME.as_secs(), value_parser = clap::value_parser!(u64).range(3..1 << 32))]
     pub certificate_seconds: u64,
-    /// The log format in which a new cluster begins. Tests of format upgrades start with an older one
-    #[arg(long, hide = true, default_value_t = NEWEST_LOG_FORMAT, value_parser = clap::value_parser!(u32).range(1..=i64::from(NEWEST_LOG_FORMAT)))]
-    pub first_log_format: u32,
     /// Who started this process. When a gateway exits, it stops only the nodes that were started by a gateway
     #[arg(long, hide = true, default_value_t = StartedBy::Hand, value_parser = started_by())]
     pub started_by: StartedBy,

@@ -52,8 +52,6 @@ mutants! {
     RetentionOfOwnFile,
     /// The error bound of cluster time is reported ten times too small.
     BoundTooSmall,
-    /// A consumer gets a record that its group has already acknowledged or delivered to another consumer.
-    HandOutUnchecked,
     /// A node keeps asking for messages for a NATS consumer, although it lags too far behind the log to apply its own
     /// requests.
     BehindNodePulls,
@@ -85,8 +83,6 @@ mutants! {
     DeletedTopicsKept,
     /// A checkpoint omits that deleted topics were forgotten early.
     ForgettingNotInCheckpoint,
-    /// A checkpoint omits the records that a group acknowledged out of order.
-    AcksNotInCheckpoint,
     /// A checkpoint does not say which message ids have expired, so a node may store an old message twice.
     ForgottenNotInCheckpoint,
     /// The leader confirms its leadership for a strong read with stale replies: the followers were asked before the
@@ -264,10 +260,8 @@ mutants! {
     WaitMissesEnd,
     /// A client that reads topics by a pattern also gets the hidden records that store the results and errors of jobs.
     NotesMatchPatterns,
-    /// A user's read position in a conversation is written without checking that no other write came first.
-    MarkerUnconditional,
-    /// A read marker is stored although its conversation was deleted meanwhile.
-    LateMarkerStored,
+    /// A user's removal is written without checking that no other write came first.
+    RemovalUnconditional,
     /// A late request moves a participant's read marker back.
     MarkerMovesBack,
     /// A message moves its sender's marker over messages that the sender has not seen.
@@ -338,8 +332,6 @@ mutants! {
     RepeatNotSearched,
     /// A message is stored although its node searched an outdated log for an earlier copy.
     OutdatedSearchTrusted,
-    /// A read marker of log format 6 is deleted without moving into its row.
-    AdoptionLosesMarker,
     /// A strong read shares a read index that was requested before the read began.
     ReadJoinsRunningRound,
     /// A node confirms the cluster's position to a gateway without asking a majority.

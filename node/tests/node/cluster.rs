@@ -13,6 +13,7 @@ mod full_disk;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod hung_disk;
 mod jetstream;
+mod limits;
 mod log_format;
 #[cfg(target_os = "linux")]
 mod machines;

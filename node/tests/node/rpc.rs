@@ -8,54 +8,100 @@ use std::{
 use wiber_protocol::{
     ids::{GroupId, RaftId},
     membership::Member,
-    rpc::{Body, Frame, Header, JoinReply, JoinRequest, Request, Response},
+    rpc::{Body, FRAMES, Frame, Header, Hello, JoinReply, JoinRequest, MaxFormat, Request, Response},
+    upkeep::NEWEST_LOG_FORMAT,
 };
 
 use crate::support::{TIMEOUT, cluster::Cluster, node_id, wait_for};
 
-/// Sends one request and returns the response. The sender belongs to no cluster yet.
-#[track_caller]
-fn call(port: u16, from: RaftId, request: Request) -> Response {
-    let header = Header {
-        group: GroupId(0),
-        cluster: None,
-        from,
-        target: None,
-        rpc_id: 1,
-        lamport: 0,
-        traced: false,
-        has_no_readers: false,
-    };
-    let body = Body::Request(request);
-    let frame = Frame { header, body }.encode();
-    let mut stream = TcpStream::connect(("127.0.0.1", port + 1000)).expect("a node that listens");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-    let length = u32::try_from(frame.len()).expect("a small frame");
-    stream
-        .write_all(&length.to_be_bytes())
-        .expect("a node that listens");
-    stream.write_all(&frame).expect("a node that listens");
-    let mut length = [0; 4];
-    stream.read_exact(&mut length).expect("an answer");
-    let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut answer).expect("an answer");
-    match Frame::decode(answer.into()).expect("a frame").body {
-        Body::Response(response) => response,
-        Body::Request(request) => panic!("expected a response, received the request {request:?}"),
+/// A connection of a node that belongs to no cluster yet.
+struct Peer {
+    stream: TcpStream,
+    id: RaftId,
+}
+
+impl Peer {
+    fn connect(port: u16, id: RaftId) -> Self {
+        let stream = TcpStream::connect(("127.0.0.1", port + 1000)).expect("a node that listens");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        Self { stream, id }
     }
+
+    #[track_caller]
+    fn say_hello(&mut self, member: &Member, format: u32) {
+        let hello = Hello {
+            frames: FRAMES,
+            max_format: MaxFormat {
+                format,
+                is_pinned: false,
+            },
+            run: 1,
+            raft_id: self.id,
+            cluster: None,
+            member: member.clone(),
+            network: None,
+        };
+        let answer = self.call(Request::Hello(hello));
+        assert!(matches!(answer, Some(Response::Hello(_))), "{answer:?}");
+    }
+
+    /// Returns `None` if the node closes the connection.
+    #[track_caller]
+    fn call(&mut self, request: Request) -> Option<Response> {
+        let header = Header {
+            group: GroupId(0),
+            cluster: None,
+            from: self.id,
+            target: None,
+            rpc_id: 1,
+            lamport: 0,
+            traced: false,
+            has_no_readers: false,
+        };
+        let body = Body::Request(request);
+        let frame = Frame { header, body }.encode();
+        let length = u32::try_from(frame.len()).expect("a small frame");
+        self.stream
+            .write_all(&[&length.to_be_bytes(), &frame[..]].concat())
+            .expect("a node that listens");
+        let mut length = [0; 4];
+        self.stream.read_exact(&mut length).ok()?;
+        let mut answer = vec![0; u32::from_be_bytes(length) as usize];
+        self.stream.read_exact(&mut answer).expect("an answer");
+        match Frame::decode(answer.into()).expect("a frame").body {
+            Body::Response(response) => Some(response),
+            Body::Request(request) => panic!("expected a response, received the request {request:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_node_of_an_older_release_is_refused_with_its_format_but_not_made_to_exit() {
+    let cluster = Cluster::start(1);
+    let raft_id = RaftId(7);
+    let member = Member {
+        name: node_id(1),
+        host: "127.0.0.1".to_owned(),
+        port: cluster.port(0) + 1,
+    };
+    let join = || {
+        Request::Join(JoinRequest {
+            raft_id,
+            member: member.clone(),
+        })
+    };
+    assert_eq!(Peer::connect(cluster.port(0), raft_id).call(join()), None);
+    let mut peer = Peer::connect(cluster.port(0), raft_id);
+    peer.say_hello(&member, 7);
+    let reason = "n2 accepts only log formats up to 7, and the upgraded nodes need format 8: upgrade n2";
+    assert_eq!(peer.call(join()), Some(Response::Refused(reason.to_owned())));
 }
 
 /// A node can join the cluster and disappear before it becomes a voter, for example because its data directory was
 /// deleted. The cluster must not make it a voter, and must still accept a new node with the same name.
 #[test]
 fn a_learner_that_disappeared_gets_no_vote_and_does_not_block_the_next_one() {
-    let mut cluster = Cluster::with_nodes(3);
-    // Start in log format 1, because the disappearing node reports no version and so counts as a node of the first
-    // release.
-    for at in 0..3 {
-        cluster.start_node_with(at, &["--first-log-format", "1"]);
-    }
-    cluster.wait_for_leader();
+    let mut cluster = Cluster::start(3);
     let leader = cluster.wait_for_leader();
     let wiped = cluster.follower();
     cluster.kill(wiped);
@@ -69,9 +115,12 @@ fn a_learner_that_disappeared_gets_no_vote_and_does_not_block_the_next_one() {
             port: cluster.port(wiped),
         },
     };
-    let answer = call(cluster.port(leader), vanished, Request::Join(join));
+    let mut peer = Peer::connect(cluster.port(leader), vanished);
+    peer.say_hello(&join.member, NEWEST_LOG_FORMAT);
+    let answer = peer.call(Request::Join(join));
+    drop(peer);
     assert!(
-        matches!(answer, Response::Join(JoinReply::Accepted(_))),
+        matches!(answer, Some(Response::Join(JoinReply::Accepted(_)))),
         "{answer:?}"
     );
     let peers = || {

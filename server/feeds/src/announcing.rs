@@ -14,8 +14,6 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// The pauses after a failure, before and after the first success. The first is short, because earlier messages get no job.
 const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The pause while the cluster has an older log format. Messages that follow the switch sooner get no job.
-const SWITCH_PAUSE: Duration = Duration::from_millis(200);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const JOBS_AT_ONCE: u64 = 512;
 
@@ -40,10 +38,6 @@ pub async fn announce_messages(
     let mut limit = 0;
     loop {
         let mut result = announce(client, queue, limit, wants_events).await;
-        // Nodes of 0.5.0 have no events, but their messages must get jobs.
-        if wants_events && result == Err(CallError::OldNodes) {
-            result = announce(client, queue, limit, false).await;
-        }
         if result == Err(CallError::Declined(Declined::NoQueue)) {
             match Box::pin(client.declare_queue(queue, QueueChanges::default())).await {
                 Ok(_) => continue,
@@ -58,7 +52,6 @@ pub async fn announce_messages(
         (limit, pause) = match result {
             Ok(_) => (JOBS_AT_ONCE, BATCH_INTERVAL),
             Err(CallError::Unavailable(_) | CallError::Unknown(_)) if limit == 0 => (0, FIRST_RETRY_PAUSE),
-            Err(CallError::Declined(Declined::NeedsFormat)) => (0, SWITCH_PAUSE),
             // A refused job takes room in the log, too. So a full queue is offered only one.
             Err(_) => (limit.min(1), RETRY_PAUSE),
         };

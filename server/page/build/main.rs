@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 
-use crate::table::Table;
+use crate::{table::Table, wasm::Page};
 
 fn main() -> anyhow::Result<()> {
     let package = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?);
@@ -22,31 +22,34 @@ fn main() -> anyhow::Result<()> {
         .nth(2)
         .context("the package is not in a workspace")?;
     let out_dir = PathBuf::from(env::var("OUT_DIR")?);
-    let mut table = Table::new(&out_dir);
+    let page = wanted_page()?;
+    let mut table = Table::new(&out_dir, page == Some(Page::Small));
 
     println!("cargo::rerun-if-changed=../../style");
     add_folder(&mut table, &workspace.join("style/public"), "")?;
     table.add_hashed("css", style::bundle(&workspace.join("style"))?.as_bytes())?;
 
-    if wants_wasm()? {
+    if let Some(page) = page {
         for source in wasm::WASM_SOURCES {
             println!("cargo::rerun-if-changed=../../{source}");
         }
-        table.add_hashed_folder(&wasm::build(workspace, &out_dir)?)?;
+        table.add_hashed_folder(&wasm::build(workspace, &out_dir, page)?)?;
     }
     table.write()
 }
 
-/// Returns whether to build the wasm module. Building it takes minutes, so a debug build skips it unless `./dev`
-/// requests it through `WIBER_BUILD_PAGE`.
-fn wants_wasm() -> anyhow::Result<bool> {
+/// Returns which wasm module to build. Building it takes minutes, so a debug build has none unless `./dev` requests it
+/// through `WIBER_BUILD_PAGE`.
+fn wanted_page() -> anyhow::Result<Option<Page>> {
     println!("cargo::rerun-if-env-changed=WIBER_BUILD_PAGE");
-    match env::var("WIBER_BUILD_PAGE").unwrap_or_default().as_str() {
-        "" => Ok(env::var("PROFILE")? == "release"),
-        "1" => Ok(true),
-        "0" => Ok(false),
-        other => bail!("WIBER_BUILD_PAGE is `{other}`; it must be 1 or 0"),
-    }
+    let is_release = env::var("PROFILE")? == "release";
+    Ok(match env::var("WIBER_BUILD_PAGE").unwrap_or_default().as_str() {
+        "" | "1" if is_release => Some(Page::Small),
+        "" | "0" => None,
+        "1" => Some(Page::Quick),
+        "small" => Some(Page::Small),
+        other => bail!("WIBER_BUILD_PAGE is `{other}`; it must be 1, 0 or small"),
+    })
 }
 
 /// Adds the files in `folder` and its subfolders under the URL path `url`. Leaves out hidden files.

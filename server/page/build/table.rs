@@ -1,7 +1,7 @@
 //! Compresses the page's files, and writes the Rust table that embeds them.
 
 use std::{
-    env, fs,
+    fs,
     io::Write as _,
     path::{Path, PathBuf},
 };
@@ -13,13 +13,16 @@ use flate2::{Compression, write::GzEncoder};
 /// The table of the page's files. Each row is an `EmbeddedFile` of the gateway.
 pub(crate) struct Table {
     out_dir: PathBuf,
+    /// Whether to use the best compression, which takes half a minute.
+    is_small: bool,
     rows: Vec<String>,
 }
 
 impl Table {
-    pub(crate) fn new(out_dir: &Path) -> Self {
+    pub(crate) fn new(out_dir: &Path, is_small: bool) -> Self {
         Self {
             out_dir: out_dir.to_owned(),
+            is_small,
             rows: Vec::new(),
         }
     }
@@ -45,12 +48,12 @@ impl Table {
         let mut compressed = Vec::new();
         // Fonts and recordings are compressed already.
         if !matches!(content_type, "font/woff2" | "application/octet-stream") {
-            // The best compression takes half a minute for all files. So a debug build uses a faster setting for all
-            // wasm files except `main.wasm`, which the first page needs.
-            let is_best =
-                env::var("PROFILE")? == "release" || !url.ends_with("wasm") || url.ends_with("/main.wasm");
-            let quality = if is_best { 11 } else { 5 };
-            for (encoding, bytes) in [("br", brotli(bytes, quality)?), ("gzip", gzip(bytes)?)] {
+            let (quality, level) = if self.is_small {
+                (11, Compression::default())
+            } else {
+                (1, Compression::fast())
+            };
+            for (encoding, bytes) in [("br", brotli(bytes, quality)?), ("gzip", gzip(bytes, level)?)] {
                 compressed.push(format!(
                     "({encoding:?}, {})",
                     self.embed_encoding(encoding, &bytes)?
@@ -116,8 +119,8 @@ fn brotli(mut bytes: &[u8], quality: i32) -> std::io::Result<Vec<u8>> {
     Ok(compressed)
 }
 
-fn gzip(bytes: &[u8]) -> std::io::Result<Vec<u8>> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+fn gzip(bytes: &[u8], level: Compression) -> std::io::Result<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), level);
     encoder.write_all(bytes)?;
     encoder.finish()
 }

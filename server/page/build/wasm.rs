@@ -22,19 +22,26 @@ pub(crate) const WASM_SOURCES: [&str; 6] = [
 ];
 
 const TARGET: &str = "wasm32-unknown-unknown";
-const PROFILE: &str = "wasm-release";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Page {
+    /// Not optimised, for `./dev run` and the tests.
+    Quick,
+    /// Optimised for size, for the packages.
+    Small,
+}
 
 /// The script that downloads the parts.
 const LOADER_SCRIPT: &str = "parts.js";
 
 /// Returns the name and the content of each file that runs in the browser. The main script and module come first.
-pub(crate) fn build(workspace: &Path, out_dir: &Path) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
+pub(crate) fn build(workspace: &Path, out_dir: &Path, page: Page) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
     add_target().with_context(|| {
         format!(
             "the web page needs Rust's target {TARGET}: run `rustup target add {TARGET}`, then build again"
         )
     })?;
-    let compiled = compile(workspace, &target_dir(out_dir)).context("cannot compile the web page")?;
+    let compiled = compile(workspace, &target_dir(out_dir), page).context("cannot compile the web page")?;
     let compiled = fs::read(compiled)?;
     let folder = out_dir.join("split");
     let (main, loader) = (folder.join("main.wasm"), format!("./{LOADER_SCRIPT}"));
@@ -63,7 +70,15 @@ pub(crate) fn build(workspace: &Path, out_dir: &Path) -> anyhow::Result<Vec<(Str
     ];
     for part in split.split_modules {
         let name = part.strip_prefix(&folder)?.display().to_string();
-        files.push((name, compacted(&fs::read(part)?)?));
+        let part = fs::read(part)?;
+        files.push((
+            name,
+            if page == Page::Small {
+                compacted(&part)?
+            } else {
+                part
+            },
+        ));
     }
     Ok(files)
 }
@@ -113,7 +128,12 @@ fn target_dir(out_dir: &Path) -> PathBuf {
 }
 
 /// Compiles the page, and returns the path of the wasm file.
-fn compile(workspace: &Path, target_dir: &Path) -> anyhow::Result<PathBuf> {
+fn compile(workspace: &Path, target_dir: &Path, page: Page) -> anyhow::Result<PathBuf> {
+    // The workspace's `.cargo/config.toml` defines these aliases.
+    let (alias, profile) = match page {
+        Page::Quick => ("page", "wasm-dev"),
+        Page::Small => ("small-page", "wasm-release"),
+    };
     // Build the page with the same `erase_components` setting as the gateway. Otherwise Leptos renders different HTML,
     // and hydration fails. The setting can vary, because `cargo install --git` ignores `.cargo/config.toml`, which
     // enables it.
@@ -124,8 +144,7 @@ fn compile(workspace: &Path, target_dir: &Path) -> anyhow::Result<PathBuf> {
     let mut cargo = Command::new(env::var("CARGO")?);
     cargo
         .current_dir(workspace)
-        // The workspace's `.cargo/config.toml` defines the alias `page`.
-        .arg("page")
+        .arg(alias)
         .env("CARGO_TARGET_DIR", target_dir)
         .env("CARGO_BUILD_BUILD_DIR", target_dir)
         .env("CARGO_ENCODED_RUSTFLAGS", flags)
@@ -139,7 +158,7 @@ fn compile(workspace: &Path, target_dir: &Path) -> anyhow::Result<PathBuf> {
         cargo.env_remove(name);
     }
     run(&mut cargo)?;
-    Ok(target_dir.join(TARGET).join(PROFILE).join("wiber_frontend.wasm"))
+    Ok(target_dir.join(TARGET).join(profile).join("wiber_frontend.wasm"))
 }
 
 fn run(command: &mut Command) -> anyhow::Result<()> {

@@ -291,9 +291,7 @@ impl Store {
                 Cause::Reads,
                 "looking for earlier copies has used up a user's reads",
             ),
-            Declined::NeedsFormat | Declined::NeedsAmendments | Declined::NeedsUpdates => {
-                Refusal::not_available(&cause.to_string())
-            }
+            Declined::NeedsFormat => Refusal::not_available(&cause.to_string()),
             Declined::Overloaded => self.log_and_refuse(&cause, Refusal::OVERLOADED),
             _ => self.log_and_refuse(&cause, Refusal::UNAVAILABLE),
         }

@@ -5,7 +5,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 use wiber_client::{
     Consistency, GroupChanges, GroupConfig, GroupPolicy, GroupSetup, Letters, QUEUE_GROUP, ReadFrom,
-    SubscribeStart, WorkError, WorkRefusal,
+    SubscribeStart,
 };
 use wiber_protocol::{
     group_report::nats_consumer,
@@ -185,9 +185,7 @@ async fn set(
     };
     let is_queue = group == QUEUE_GROUP && settings.changes != settings.of_queue && {
         let queue = gateway.messages.running_client()?.find_queue(&topic).await;
-        // A node that is too old to support queues cannot have any.
-        !matches!(queue, Err(WorkError::Refused(WorkRefusal::NeedsUpgrade, _)))
-            && queue?.is_some_and(|queue| queue.retention == Retention::Done)
+        queue?.is_some_and(|queue| queue.retention == Retention::Done)
     };
     let setup = GroupSetup::from(if is_queue {
         settings.of_queue

@@ -12,7 +12,7 @@ use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use tokio::time::Instant;
 use wiber_api::{role::UserRole, search::JobSearch};
-use wiber_client::{Client, JobFilter, WorkError, WorkRefusal};
+use wiber_client::{Client, JobFilter, WorkError};
 
 use self::{cursors::Cursors, merge::MergedSearch};
 use super::{
@@ -28,8 +28,6 @@ use crate::{
 
 const DEFAULT_LIMIT: u64 = 50;
 const MAX_LIMIT: u64 = 200;
-const OLDER_FORMAT_ERROR: &str = "A search in all queues needs log format 5. Search in a single queue, or upgrade all nodes and run \
-                            `wiber switch-format`.";
 
 pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
     Routes::new(Section::Queues)
@@ -111,11 +109,6 @@ async fn advance(client: &Client, merge: &mut MergedSearch, limit: u64) -> Resul
             Ok(page) => merge.add(page, &mut answer),
             // The queue was deleted during the search.
             Err(WorkError::NoSuchGroup) => merge.skip(None),
-            Err(WorkError::Refused(WorkRefusal::NeedsUpgrade, _)) => {
-                while merge.open_queues() > 0 {
-                    merge.skip(Some(OLDER_FORMAT_ERROR));
-                }
-            }
             Err(error) => {
                 // `Unavailable` can mean that the whole cluster is down, or only that this queue has damaged records.
                 // Look the queue up to tell these apart. If that fails too, fail the request, so that the client

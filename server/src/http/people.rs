@@ -187,7 +187,7 @@ async fn chat_kind(client: &Client, topic: &str, role: UserRole) -> Result<ChatK
         return Ok(ChatKind::default());
     }
     match client.participants(topic, None, 1).await {
-        Err(RoomError::Declined(Declined::NotARoom | Declined::NeedsFormat)) => {
+        Err(RoomError::Declined(Declined::NotARoom)) => {
             return Ok(ChatKind::default());
         }
         answer => answer?,

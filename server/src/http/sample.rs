@@ -3,7 +3,6 @@
 use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_api::view::NodeView;
 
 use crate::{
     openapi::{Routes, Section},
@@ -42,25 +41,11 @@ fn refusal(error: &anyhow::Error) -> ApiError {
     )
 }
 
-/// Refuses a sample that would raise the log format of a cluster with data.
-fn check_log_format(gateway: &GatewayState) -> Result<(), ApiError> {
-    let view = gateway.cluster.view();
-    let mut statuses = view.nodes.iter().filter_map(NodeView::live_status);
-    if statuses.any(|status| status.record_count > 0 && status.log_format < Some(4)) {
-        return Err(ApiError::new(
-            StatusCode::CONFLICT,
-            "The sample needs log format 4, which older versions cannot read. See `wiber switch-format`.",
-        ));
-    }
-    Ok(())
-}
-
 async fn start(
     State(gateway): State<GatewayState>,
     _: QueryOf<NoParams>,
 ) -> Result<Json<SampleState>, ApiError> {
     let client = gateway.messages.running_client()?;
-    check_log_format(&gateway)?;
     let shop = &gateway.sample.shop;
     shop.start(client).await.map_err(|error| refusal(&error))?;
     Ok(Json(SampleState {
@@ -85,7 +70,6 @@ async fn start_talk(
     _: QueryOf<NoParams>,
 ) -> Result<Json<SampleState>, ApiError> {
     let client = gateway.messages.running_client()?;
-    check_log_format(&gateway)?;
     let talk = &gateway.sample.talk;
     talk.start(client).await.map_err(|error| refusal(&error))?;
     Ok(Json(SampleState {

@@ -17,11 +17,8 @@ pub(super) struct TraceContext(Option<HeaderMap>);
 impl FromRequestParts<GatewayState> for TraceContext {
     type Rejection = Infallible;
 
-    async fn from_request_parts(request: &mut Parts, gateway: &GatewayState) -> Result<Self, Infallible> {
-        // Copy the trace headers only from log format 4 on. A retry of a message may carry different trace headers.
-        // Older formats would treat it as a different message with the same id, and report an id conflict.
-        let is_traced =
-            request.headers.contains_key("traceparent") && gateway.cluster.log_format() >= Some(4);
+    async fn from_request_parts(request: &mut Parts, _: &GatewayState) -> Result<Self, Infallible> {
+        let is_traced = request.headers.contains_key("traceparent");
         Ok(Self(is_traced.then(|| request.headers.clone())))
     }
 }

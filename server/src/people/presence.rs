@@ -6,7 +6,7 @@
 //!
 //! Each gateway listens to all nodes, and sends *beacons* through all of them: empty frames with the number 0. They
 //! show which nodes reach that gateway. A numbered frame goes through one node that reaches all gateways. Without such
-//! a node it goes through all, as every frame of version 0.4.0 does, and the receiver drops the duplicates.
+//! a node it goes through all, and the receiver drops the duplicates.
 //!
 //! A gateway without users is *muted*. Its beacons say so, and the nodes then pass it no numbered frames. Its first user
 //! waits for the listings of the other gateways.
@@ -343,7 +343,7 @@ impl Presence {
             "listening"
         };
         Some(format!(
-            // The last key tells the nodes that this gateway is newer than 0.5.0.
+            // Without the last key, a node of the previous release would refuse this gateway as too old.
             r#"{{"relay":"{relay}","gateway":{},"number":0,"wants":[],"changes":[],"log_format":{NEWEST_LOG_FORMAT}}}"#,
             self.gateway
         ))

@@ -191,9 +191,12 @@ impl From<Refusal> for ApiError {
             Refusal::UnknownSeen => Self::new(StatusCode::CONFLICT, detail).code("unknown_seen"),
             Refusal::NotPermitted => Self::new(StatusCode::FORBIDDEN, detail).code("not_permitted"),
             Refusal::NotARoom => Self::new(StatusCode::NOT_FOUND, detail).code("not_a_room"),
-            Refusal::NoQueue => Self::new(StatusCode::NOT_FOUND, "There is no such queue. Declare it with a token of the role operate.").code("no_queue"),
-Refusal::OlderFormat => Self::new(StatusCode::SERVICE_UNAVAILABLE, "Refused: `priority`, `unique` and `max_deliveries` need log format 5. Upgrade all nodes, and then run `wiber switch-format`.").code("needs_upgrade"),
-Refusal::TopicFull => Self::new(StatusCode::INSUFFICIENT_STORAGE, detail),
+            Refusal::NoQueue => Self::new(
+                StatusCode::NOT_FOUND,
+                "There is no such queue. Declare it with a token of the role operate.",
+            )
+            .code("no_queue"),
+            Refusal::TopicFull => Self::new(StatusCode::INSUFFICIENT_STORAGE, detail),
             Refusal::TooManyTracked { max } => at_limit("too_many_tracked", max, detail),
             Refusal::TooManyDelayed { max } => at_limit("too_many_delayed", max, detail),
             _ => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),

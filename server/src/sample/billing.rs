@@ -17,8 +17,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use wiber_client::{
     Client, Detailed, Group, GroupOptions, JobError, JobProgress, JobSignal, JobValue, NewJob, Overlap,
-    Piece, QUEUE_GROUP, RecordDetails, Schedule, Step, StepState, Stepped, WorkError, WorkRefusal,
-    WorkerInfo,
+    Piece, QUEUE_GROUP, RecordDetails, Schedule, Step, StepState, Stepped, WorkError, WorkerInfo,
 };
 use wiber_protocol::{
     dead_topic::dead_letter_topic,
@@ -51,14 +50,8 @@ pub(super) fn companion_topics(queue: &str) -> [String; 2] {
     ]
 }
 
-/// Creates the queues. If the cluster's log format is older than 5, creates nothing and returns false. The sample's
-/// jobs store steps, which would upgrade the cluster to that format.
-pub(super) async fn prepare(client: &Client) -> anyhow::Result<bool> {
-    match client.job(INVOICES, "any").get().await {
-        Err(WorkError::Refused(WorkRefusal::NeedsUpgrade, _)) => return Ok(false),
-        Ok(_) | Err(WorkError::NoSuchGroup) => {}
-        Err(error) => return Err(error.into()),
-    }
+/// Creates the queues.
+pub(super) async fn prepare(client: &Client) -> anyhow::Result<()> {
     for name in QUEUES {
         client.declare_queue(name, QueueChanges::default()).await?;
         client
@@ -75,7 +68,7 @@ pub(super) async fn prepare(client: &Client) -> anyhow::Result<bool> {
         .set(DIGEST_SCHEDULE, &digest)
         .await?;
     client.queue_schedules(MAILS).run_now(DIGEST_SCHEDULE).await?;
-    Ok(true)
+    Ok(())
 }
 
 pub(super) async fn run(client: &Client, stop: &CancellationToken) -> anyhow::Result<()> {

@@ -76,7 +76,7 @@ impl Shop {
         };
         self.is_shipped.store(false, Ordering::Relaxed);
         prepare(client).await?;
-        let has_queues = Box::pin(billing::prepare(client)).await?;
+        Box::pin(billing::prepare(client)).await?;
         let client = client.clone();
         let is_shipped = self.is_shipped.clone();
         tokio::spawn(async move {
@@ -94,7 +94,7 @@ impl Shop {
                 stop.cancel();
             };
             let queues = async {
-                if has_queues && let Err(error) = billing::run(&client, stop).await {
+                if let Err(error) = billing::run(&client, stop).await {
                     tracing::warn!("a worker of the sample queues has failed: {error}");
                 }
             };

@@ -281,22 +281,3 @@ fn the_sample_has_a_job_with_steps_and_leaves_nothing() {
         assert_eq!(get(&home, list)[list], json!([]));
     }
 }
-
-#[test]
-fn below_format_5_the_sample_has_no_queues_and_a_search_says_what_it_lacks() {
-    let mut home = TestGateway::without_gateway(1);
-    home.use_real_nodes();
-    let mut command = home.command();
-    command.env("WIBER_MAX_LOG_FORMAT", "4");
-    home.launch(command);
-    home.start_cluster();
-    call(&home, "PUT /api/queues/q", "", 200);
-    call(&home, "POST /api/sample", "", 200);
-    let list = get(&home, "overview/queues");
-    assert!(
-        list["has_records"] == false && list["all"]["count"] == 1,
-        "{list}"
-    );
-    assert_eq!(pluck(&get(&home, "jobs?find=x")["unsearched"], "/queue"), ["q"]);
-    assert_eq!(get(&home, "overview/schedules?queue=q")["schedules"], json!([]));
-}

@@ -106,13 +106,6 @@ fn a_node_measures_its_publishes_and_lists_every_topic_on_request() {
         });
     }
     let metrics = scrape(&home, "/metrics");
-    for older in [
-        "wiber_uptime_ms",
-        "wiber_lamport_time",
-        r#"wiber_fsync_us{quantile="0.99"}"#,
-    ] {
-        assert!(value(&metrics, older).is_some(), "{older}");
-    }
     let oldest = r#"wiber_topic_high_watermark{topic="lobby"}"#;
     assert_eq!(value(&metrics, oldest), None);
     assert_eq!(value(&scrape(&home, "/metrics?topics=all"), oldest), Some(1.0));
@@ -167,7 +160,7 @@ fn a_dead_letter_is_named_among_many_groups_with_more_lag() {
 fn promtool_accepts_the_metrics_and_all_queries_name_existing_ones() {
     let home = cluster_with_traffic(3);
     let node = wait_for("the group on the first node, which may lag", TIMEOUT, || {
-        Some(scrape(&home, "/metrics?names=current")).filter(|metrics| metrics.contains("billing"))
+        Some(scrape(&home, "/metrics")).filter(|metrics| metrics.contains("billing"))
     });
     let mut with_users = TestGateway::without_gateway(1);
     let secret = with_users.path("app.secret");

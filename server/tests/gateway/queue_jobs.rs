@@ -348,37 +348,6 @@ fn a_wait_by_topic_gets_the_result_of_each_kind_of_worker() {
 }
 
 #[test]
-fn an_older_format_takes_plain_jobs_and_names_the_switch_for_the_rest() {
-    let mut home = TestGateway::without_gateway(1);
-    home.use_real_nodes();
-    home.cluster.start_node_with(0, &["--first-log-format", "4"]);
-    home.cluster.wait_for_leader();
-    home.start_real_nodes(&[]);
-    let publisher = [("authorization", &*bearer(&home, "publish"))];
-    assert_eq!(
-        send_request(home.port, "POST", "/api/queues/q/jobs", &publisher, "{}").json()["code"],
-        "no_queue"
-    );
-    post(&home, "", &json!({"id": "a", "name": "n"}), 200);
-    let added = post(&home, "", &json!({"jobs": [{"id": "a", "name": "n"}, {}]}), 200);
-    assert_eq!(pluck(&added["jobs"], "duplicate"), json!([true, false]));
-    attempt(
-        &home,
-        Some("w"),
-        "reject",
-        json!({"error": "no", "error_kind": "Bad"}),
-    );
-    for refusal in [
-        post(&home, "", &json!({"unique": "u"}), 503),
-        get(&home, "/a?wait_ms=20000", 503),
-        get(&home, "", 503),
-    ] {
-        assert_eq!(refusal["code"], "needs_upgrade");
-        assert!(refusal.to_string().contains("wiber switch-format"));
-    }
-}
-
-#[test]
 fn a_job_gets_the_trace_of_its_request_unless_it_has_its_own() {
     let home = real_node("");
     let headers_of = |job: &str| {

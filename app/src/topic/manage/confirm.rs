@@ -51,15 +51,6 @@ pub(crate) fn dialog(topic: Topic) -> AnyView {
 
 fn form(topic: Topic, change: Change) -> AnyView {
     let details = topic.details.get();
-    let has_format_2 = (topic.live.nodes().iter()).any(|node| {
-        node.status
-            .as_ref()
-            .is_some_and(|status| status.log_format >= Some(2))
-    });
-    let upgrade = text_if(
-        !has_format_2,
-        "This uses log format 2. Wiber’s first release cannot open the data afterwards.",
-    );
     let (title, verb, done, (fields, plan)) = match change {
         Change::Settings if details.is_none() => ("Create", "Create", "Created", settings_form(None)),
         Change::Settings => ("Settings of", "Save", "Saved", settings_form(details)),
@@ -114,7 +105,6 @@ fn form(topic: Topic, change: Change) -> AnyView {
             <div class="topic-consequence" role="status">
                 {note("", text(move || plan.get().map_or_default(|plan| plan.consequence)))}
                 {note("alarm", text(move || plan.get().err().unwrap_or_else(|| error.get())))}
-                {note("q small", upgrade.into())}
             </div>
             <div class="topic-buttons">
                 {button("btn", "Cancel", move || topic.change.set(None))}

@@ -19,8 +19,6 @@ pub(crate) enum MemberConfig {
     /// The member does not answer, but its last known `cluster.yaml` had a longer retention than this node's. That last
     /// known file still counts, so that the retention does not shrink while the member restarts.
     KeptMore(Arc<FileSummary>),
-    /// The member's version is too old to report its `cluster.yaml`.
-    Older,
     Silent,
 }
 
@@ -28,7 +26,7 @@ impl MemberConfig {
     pub(crate) fn file(&self) -> Option<&FileSummary> {
         match self {
             Self::Says(file) | Self::KeptMore(file) => Some(file),
-            Self::Older | Self::Silent => None,
+            Self::Silent => None,
         }
     }
 }
@@ -45,15 +43,9 @@ pub(crate) struct AgreedSettings {
 }
 
 /// The input for deciding the cluster's settings: what is known about each voter's `cluster.yaml`.
-pub(crate) struct VoterConfigs<'a> {
+pub(crate) struct VoterConfigs {
     /// The voter sets: one, or two during a membership change. A decision needs a majority in each set.
     pub sets: Vec<Vec<MemberConfig>>,
-    /// A summary of this node's `cluster.yaml`. Its limits are also assumed for voters whose version is too old to
-    /// report their own file.
-    pub own: &'a FileSummary,
-    /// Whether a voter that is too old to report its `cluster.yaml` still counts as having answered. This matters
-    /// because shortening the retention needs answers from a majority.
-    pub counts_older: bool,
     /// True if the cluster has a single voter, and that voter's `cluster.yaml` could be older than the settings in the
     /// log. The file then cannot shorten the retention.
     pub may_be_stale: bool,
@@ -69,7 +61,7 @@ pub(super) fn longer_retention(policy: Policy, other: Policy) -> Policy {
     }
 }
 
-impl VoterConfigs<'_> {
+impl VoterConfigs {
     /// Returns the new settings. The arguments are the settings that are currently in force.
     pub(crate) fn decide(
         &self,
@@ -77,11 +69,7 @@ impl VoterConfigs<'_> {
         limits: ClusterLimits,
         max_ended_jobs: u64,
     ) -> AgreedSettings {
-        let has_answers = self.is_majority(|voice| match voice {
-            MemberConfig::Says(_) => true,
-            MemberConfig::Older => self.counts_older,
-            MemberConfig::KeptMore(_) | MemberConfig::Silent => false,
-        });
+        let has_answers = self.is_majority(|voice| matches!(voice, MemberConfig::Says(_)));
         let of_files = self
             .files()
             .map(|file| file.policy)
@@ -118,11 +106,7 @@ impl VoterConfigs<'_> {
     /// limit from a file. If no value has a majority, returns `before`.
     fn majority_limit(&self, of: impl Fn(&FileSummary) -> u64, before: u64) -> u64 {
         let has_majority = |value: &u64| {
-            self.is_majority(|voice| match voice {
-                MemberConfig::Says(file) => of(file) == *value,
-                MemberConfig::Older => of(self.own) == *value,
-                MemberConfig::KeptMore(_) | MemberConfig::Silent => false,
-            })
+            self.is_majority(|voice| matches!(voice, MemberConfig::Says(file) if of(file) == *value))
         };
         self.files().map(&of).find(has_majority).unwrap_or(before)
     }
@@ -150,11 +134,9 @@ mod tests {
     }
 
     /// Returns the `(retention age, topic limit)` that the first voter decides on. The previous value of both is 30.
-    fn decide(sets: &[&[MemberConfig]], counts_older: bool) -> (Option<u64>, u64) {
+    fn decide(sets: &[&[MemberConfig]]) -> (Option<u64>, u64) {
         let poll = VoterConfigs {
             sets: sets.iter().map(|set| set.to_vec()).collect(),
-            own: sets[0][0].file().unwrap(),
-            counts_older,
             may_be_stale: false,
         };
         let agreed = poll.decide(file(30).policy, file(30).limits, 30);
@@ -170,10 +152,10 @@ mod tests {
             &[member_reporting(2), member_reporting(30)],
             &[member_reporting(2), Silent],
         ] {
-            assert_eq!(decide(&[voters], false), (Some(30), 30), "{voters:?}");
+            assert_eq!(decide(&[voters]), (Some(30), 30), "{voters:?}");
         }
         assert_eq!(
-            decide(&[&[member_reporting(2)], &[member_reporting(2), Silent]], false),
+            decide(&[&[member_reporting(2)], &[member_reporting(2), Silent]]),
             (Some(30), 30)
         );
     }
@@ -181,53 +163,25 @@ mod tests {
     #[test]
     fn the_first_file_keeps_more_and_the_last_one_keeps_less() {
         assert_eq!(
-            decide(
-                &[&[member_reporting(30), member_reporting(90), member_reporting(30)]],
-                false
-            ),
+            decide(&[&[member_reporting(30), member_reporting(90), member_reporting(30)]]),
             (Some(90), 30)
         );
         assert_eq!(
-            decide(
-                &[&[member_reporting(30), KeptMore(file(90)), member_reporting(30)]],
-                false
-            ),
+            decide(&[&[member_reporting(30), KeptMore(file(90)), member_reporting(30)]]),
             (Some(90), 30)
         );
         assert_eq!(
-            decide(
-                &[&[member_reporting(30), Says(Arc::default()), member_reporting(30)]],
-                false
-            ),
+            decide(&[&[member_reporting(30), Says(Arc::default()), member_reporting(30)]]),
             (None, 30)
         );
         assert_eq!(
-            decide(
-                &[&[member_reporting(2), member_reporting(2), member_reporting(30)]],
-                false
-            ),
+            decide(&[&[member_reporting(2), member_reporting(2), member_reporting(30)]]),
             (Some(30), 2)
         );
         assert_eq!(
-            decide(&[&[member_reporting(2), member_reporting(2), Silent]], false),
+            decide(&[&[member_reporting(2), member_reporting(2), Silent]]),
             (Some(2), 2)
         );
-        assert_eq!(decide(&[&[member_reporting(2)]], false), (Some(2), 2));
-    }
-
-    #[test]
-    fn older_voters_hold_retention_back_until_they_count() {
-        assert_eq!(
-            decide(&[&[member_reporting(2), Older, Older]], false),
-            (Some(30), 2)
-        );
-        assert_eq!(
-            decide(&[&[member_reporting(2), Older, Older]], true),
-            (Some(2), 2)
-        );
-        assert_eq!(
-            decide(&[&[member_reporting(2), member_reporting(30), Older]], true).0,
-            Some(30)
-        );
+        assert_eq!(decide(&[&[member_reporting(2)]]), (Some(2), 2));
     }
 }

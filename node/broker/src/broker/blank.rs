@@ -22,7 +22,7 @@ use crate::{
 impl Broker {
     /// Returns the replica, for the oracles of the simulation.
     pub fn inspect_replica(&self) -> Option<Arc<crate::Replica>> {
-        self.replica()
+        self.replica.get()
     }
 
     /// Creates a broker for tests: the node n1, which has no cluster and never runs. If `source` is given, it supplies
@@ -48,7 +48,6 @@ impl Broker {
             },
             file: FileSummary::default(),
             expected_cluster: None,
-            first_log_format: 1,
             pinned_log_format: None,
             timings: Timings::for_network(NetworkKind::Lan),
             own: Member {

@@ -12,21 +12,19 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
-    job::{JOBS_FORMAT, WorkerInfo},
+    job::WorkerInfo,
     job_op::JobOp,
     line::{GroupLine, SubscribeStart},
     pattern::Pattern,
     record::Record,
     revocation::Sender,
     rpc::PublishOutcome,
-    settings::GroupPolicy,
     work::{GroupChanges, GroupConfig},
     work_op::{WorkAction, WorkOutcome},
 };
 use wiber_state::{Key, Kind, State};
 use wiber_telemetry::audit::Entry;
 
-pub(crate) use self::joining::JoinedMember;
 pub use self::joining::Joining;
 use super::{Broker, Route};
 use crate::{
@@ -42,24 +40,14 @@ const POST_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 fn exists(state: &State, key: &Key) -> bool {
     state.consumers.get(key).is_some()
-        || (key.kind == Kind::Group && state.groups.get(&key.topic, &key.name).is_some())
 }
 
 /// Returns whether the group already has all the setting values in `changes`. Returns `None` if the group does not
 /// exist.
 fn has_settings(replica: &Replica, key: &Key, changes: &GroupChanges) -> Option<bool> {
     let state = replica.state.read();
-    let settings = if let Some(group) = state.consumers.get(key) {
-        group.definition.settings.clone()
-    } else {
-        let (old, mut settings) = (
-            state.groups.get(&key.topic, &key.name)?.settings,
-            GroupPolicy::DEFAULT,
-        );
-        (settings.ack_timeout_ms, settings.max_deliveries) = (old.ack_timeout_ms, old.max_deliveries.into());
-        settings
-    };
-    Some(settings.clone().with(&changes.values()) == settings)
+    let settings = &state.consumers.get(key)?.definition.settings;
+    Some(settings.clone().with(&changes.values()) == *settings)
 }
 
 fn only_outcome(result: PublishResult) -> Result<PublishOutcome, GroupRefusal> {
@@ -99,35 +87,15 @@ impl Broker {
     ) -> Vec<GroupLine> {
         let leads = matches!(replica.leader(), Leader::Own { .. });
         let adjust = |line: &mut GroupLine, key: &Key, state: &State| {
-            line.members = (leads && key.kind == Kind::Group).then(|| match state.consumers.get(key) {
-                Some(group) => {
-                    group.worker_count(state.clock_ms.max(replica.deliveries.clock_ms(state.clock_ms)))
-                }
-                None => self.coordinators.member_count(&key.topic, &key.name) as u64,
-            });
+            let group = state
+                .consumers
+                .get(key)
+                .filter(|_| leads && key.kind == Kind::Group);
+            let clock_ms = state.clock_ms.max(replica.deliveries.clock_ms(state.clock_ms));
+            line.members = group.map(|group| group.worker_count(clock_ms));
             adjust(line, key, state);
         };
-        let mut old = replica.state.read().group_lines(is_requested);
-        for line in &mut old {
-            adjust(
-                line,
-                &Key::group(line.topic.as_str(), line.group.as_str()),
-                &replica.state.read(),
-            );
-        }
-        let mut lines = replica.consumer_lines(prefix, is_requested, adjust).await;
-        if !old.is_empty() {
-            lines.splice(..0, old);
-            lines.sort_by(|a, b| a.topic.cmp(&b.topic));
-        }
-        lines
-    }
-
-    /// Returns whether this node has applied the switch to `JOBS_FORMAT` or a later log format.
-    pub(crate) fn keeps_job_details(&self) -> bool {
-        self.replica
-            .get()
-            .is_some_and(|replica| replica.log_format.current() >= JOBS_FORMAT)
+        replica.consumer_lines(prefix, is_requested, adjust).await
     }
 
     /// Returns a handle for the group requests of the client on the connection `sender`.
@@ -256,9 +224,7 @@ impl<'a> GroupRequests<'a> {
             sender: self.sender,
             ..self.broker.stamper.work_op(key, action)
         };
-        // Add the worker's name only if the current log format can store it. Otherwise, merely joining a group or
-        // pulling jobs would force the cluster to switch to a newer format.
-        if takes_jobs && self.broker.keeps_job_details() {
+        if takes_jobs {
             let worker = self.worker.and_then(|worker| worker.lock().clone());
             record.extras.get_or_insert_default().job_op = worker.map(|worker| JobOp::Worker(worker).into());
         }

@@ -24,6 +24,7 @@ use crate::{
     read::catch_up,
     replica::Replica,
     report::{raft_events, slowness},
+    upgrade,
     upkeep::{full_checkpoints, leader_tasks::Scheduler, locators, orphans, retention, spans},
 };
 
@@ -129,8 +130,17 @@ impl Broker {
             .identity
             .formed_cluster()
             .expect("discovery ends only when the node has a cluster");
-        bootstrap(&replica, &self.local.member, formed).await?;
-        rejoin::run(&replica, &discovery).await
+        let membership = async {
+            bootstrap(&replica, &self.local.member, formed).await?;
+            rejoin::run(&replica, &discovery).await
+        };
+        let upkeep = async {
+            replica.await_served_format().await;
+            self.start_upkeep(&replica, ended);
+            Ok(())
+        };
+        let (never, ()) = tokio::try_join!(biased; membership, upkeep)?;
+        match never {}
     }
 
     /// Logs a warning if this node has just founded a new, empty cluster. The founding could be an accident: a node
@@ -177,11 +187,6 @@ impl Broker {
         spawn_until(ended, scrubber::run(files.clone()));
         spawn_until(ended, files.run());
         spawn_until(ended, catch_up::run(replica()));
-        spawn_until(ended, locators::run_scans(replica()));
-        spawn_until(ended, locators::run_merges(replica()));
-        spawn_until(ended, full_checkpoints::run(replica()));
-        spawn_until(ended, spans::run(replica()));
-        spawn_until(ended, orphans::run(replica()));
         spawn_until(
             ended,
             hung_disk::watch(
@@ -198,13 +203,21 @@ impl Broker {
         runtime::spawn(majority::run(replica(), names()));
         spawn_until(ended, elections::run(replica()));
         spawn_until(ended, crate::upkeep::agreement::run(replica()));
-        spawn_until(ended, retention::run_retention(replica()));
         spawn_until(ended, crate::upkeep::disk_space::run(replica()));
-        spawn_until(ended, crate::upkeep::log_format::run(replica()));
-        spawn_until(
-            ended,
-            crate::upkeep::old_markers::run(replica(), self.stamper.clone()),
-        );
+        spawn_until(ended, upgrade::run(replica()));
+    }
+
+    /// Starts the tasks that write entries or files of their own. They need a log format that is served.
+    fn start_upkeep(&self, replica: &Arc<Replica>, ended: &CancellationToken) {
+        let replica = || replica.clone();
+        spawn_until(ended, locators::run_scans(replica()));
+        spawn_until(ended, locators::run_merges(replica()));
+        spawn_until(ended, full_checkpoints::run(replica()));
+        spawn_until(ended, spans::run(replica()));
+        spawn_until(ended, orphans::run(replica()));
+        spawn_until(ended, retention::run_retention(replica()));
+        spawn_until(ended, crate::upkeep::limits::run(replica()));
+        spawn_until(ended, upgrade::old_markers::run(replica(), self.stamper.clone()));
         spawn_until(ended, crate::upkeep::cleaning::run(replica()));
         spawn_until(ended, crate::upkeep::timers::run(replica(), self.stamper.clone()));
         spawn_until(

@@ -8,7 +8,6 @@ use wiber_protocol::{
         DeferredGroup, GroupList, GroupSummary, ListedGroup, MAX_REPORTED_GROUPS, RecordTime, TopicGroups,
         keep_most_lagging,
     },
-    job::JOBS_FORMAT,
     jobs::QUEUE_GROUP,
     line::GroupLine,
     overview::{Overview, OverviewQuery, Scan, TopicFacts},
@@ -108,7 +107,7 @@ impl Broker {
     /// Lists the queues that match `query`, in ranked order.
     pub(crate) async fn queue_list(&self, replica: &Replica, query: &QueueQuery) -> QueueList {
         let mut list = QueueList {
-            has_records: replica.log_format.current() >= JOBS_FORMAT,
+            has_records: true,
             ..QueueList::default()
         };
         let findings = self.troubles.lock().clone();
@@ -156,12 +155,7 @@ impl Broker {
         keep_most_lagging(&mut lines);
         let mut groups = Vec::new();
         for line in lines {
-            let name = line.group.clone();
-            let report = match replica.consumer_report(line) {
-                None => self.coordinators.report(replica, topic, &name).await,
-                report => report,
-            };
-            if let Some(mut report) = report {
+            if let Some(mut report) = replica.consumer_report(line) {
                 if group.is_none() {
                     (report.members, report.events) = (Vec::new(), Vec::new());
                 }

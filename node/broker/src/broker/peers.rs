@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use wiber_protocol::{
     ids::{ClusterId, RaftId},
     membership::Member,
-    rpc::{Body, Frame, NATS_FRAMES, Request},
+    rpc::{Body, Frame, Request},
 };
 
 use super::Broker;
@@ -72,13 +72,10 @@ impl Broker {
         })
     }
 
-    /// Opens a side connection to a member. Returns `None` unless the member is reachable and its version supports side
-    /// connections.
+    /// Opens a side connection to a member. Returns `None` unless the member is reachable.
     pub(crate) async fn connect_side(&self, id: RaftId, member: &Member) -> io::Result<Option<Connection>> {
         let connected = self.links.get(member).and_then(|link| link.connected());
-        let connected = connected.filter(|connected| {
-            connected.max_frame_version() >= NATS_FRAMES && self.serving_replica().is_ok()
-        });
+        let connected = connected.filter(|_| self.serving_replica().is_ok());
         let (Some(connected), (Some(cluster), own)) = (connected, self.local.identity.ids()) else {
             return Ok(None);
         };

@@ -58,8 +58,6 @@ pub struct Start {
     pub file: FileSummary,
     /// If set, a node without data forms no new cluster.
     pub expected_cluster: Option<ExpectedCluster>,
-    /// The initial log format of a new cluster.
-    pub first_log_format: u32,
     /// If set, the cluster must not switch to a log format newer than this.
     pub pinned_log_format: Option<u32>,
     pub timings: &'static Timings,
@@ -144,12 +142,10 @@ impl Broker {
             log_options: start.log_options,
             index_dir: start.index_dir,
             state_limits: start.state_limits,
-            first_log_format: start.first_log_format,
             disk_space: watch::Sender::new(true),
             output: Arc::new(OutputBudget::new(local.counters.clone())),
             input: MemoryBudget::new(),
             stamper: Arc::new(stamper),
-            coordinators: Arc::default(),
             consumers: super::consumers::Consumers::default(),
             atomic_batches: parking_lot::Mutex::default(),
             relay: std::sync::OnceLock::new(),

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use wiber_folder::{atomic_file::AtomicFiles as _, origin::ORIGIN_FILE};
 use wiber_protocol::{
     status::{Formation, RecoveredLog, TAIL_ENTRIES},
-    upkeep::PIN_VARIABLE,
+    upkeep::{OLDEST_SERVED_FORMAT, PIN_VARIABLE},
 };
 use wiber_state::State;
 use wiber_storage::LostTail;
@@ -168,8 +168,6 @@ impl Broker {
             raft: raft.clone(),
             state: state.clone(),
             local: self.local.clone(),
-            first: self.first_log_format.min(self.local.max_format.format),
-            old_gateways: crate::write::log_format::OldGateways::default(),
             members_lock: tokio::sync::Mutex::default(),
         })
     }
@@ -273,7 +271,7 @@ impl Broker {
             raft,
             log: store,
             recovered: found,
-            next_results_warning_ms: 0.into(),
+            has_served_format: watch::Sender::new(log_format.current() >= OLDEST_SERVED_FORMAT),
             log_format,
             disk_space,
             memory,

@@ -1,18 +1,12 @@
 //! Sends the records from all ports to the leader, and returns the results.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     sync::{OwnedSemaphorePermit, oneshot},
     time::{Instant, sleep, timeout_at},
 };
-use wiber_protocol::{
-    group_op::{GroupAction, GroupOp},
-    record::Record,
-    rpc::PublishOutcome,
-    stream_op::StreamOp,
-    work_op::Verdict,
-};
+use wiber_protocol::{record::Record, rpc::PublishOutcome, stream_op::StreamOp, work_op::Verdict};
 use wiber_state::{Command, Key};
 
 use super::{Broker, LEADER_POLL_INTERVAL};
@@ -78,7 +72,7 @@ impl Broker {
         let (mut submitted_at, mut deletions) = (Instant::now(), None);
         if let Some((replica, leader)) = self.find_leader(route).await {
             deletions = Deletions::from_records(&replica, &submission.records);
-            let queued = self.enqueue_submission(&replica, leader, submission);
+            let queued = Self::enqueue_submission(&replica, leader, submission);
             if write.is_patient {
                 queued.await;
                 submitted_at = Instant::now();
@@ -131,22 +125,13 @@ impl Broker {
         }
     }
 
-    async fn enqueue_submission(&self, replica: &Replica, leader: Leader, submission: Submission) {
+    async fn enqueue_submission(replica: &Replica, leader: Leader, submission: Submission) {
         match leader {
             Leader::Own { term } => {
-                let has_coordinators = replica.log_format.current() < 3;
-                let acks = if has_coordinators {
-                    acks_by_group(&submission.records)
-                } else {
-                    BTreeMap::new()
-                };
                 replica
                     .publisher
                     .submit_as_leader(Submission { term, ..submission })
                     .await;
-                for ((topic, group), offsets) in acks {
-                    self.coordinators.expect_acks(term, (&topic, &group), offsets);
-                }
             }
             Leader::Other { id, member, term } => {
                 let submission = Submission { term, ..submission };
@@ -222,20 +207,4 @@ impl Deletions {
             self.replica.await_dead_letters(&self.rejected).await;
         }
     }
-}
-
-/// Returns the offsets that `records` acknowledge, by topic and group.
-fn acks_by_group(records: &[Record]) -> BTreeMap<(Arc<str>, String), Vec<RangeInclusive<u64>>> {
-    let mut acks: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for record in records {
-        if let Some(GroupOp {
-            group,
-            action: GroupAction::Ack { offsets },
-        }) = &record.group_op
-        {
-            let key = (record.topic.clone(), group.clone());
-            acks.entry(key).or_default().extend(offsets.iter().cloned());
-        }
-    }
-    acks
 }

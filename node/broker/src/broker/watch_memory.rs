@@ -3,11 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use wiber_protocol::{
-    ids::RaftId,
-    membership::Member,
-    rpc::{MEMORY_FRAMES, Request},
-};
+use wiber_protocol::{ids::RaftId, membership::Member, rpc::Request};
 use wiber_state::mutant::{self, Mutant};
 
 use super::Broker;
@@ -72,10 +68,7 @@ async fn send_notice(replica: &Replica, id: RaftId, member: &Member) {
     let Some(link) = replica.links.get(member) else {
         return;
     };
-    if link
-        .connected()
-        .is_none_or(|peer| peer.max_frame_version() < MEMORY_FRAMES)
-    {
+    if link.connected().is_none() {
         return;
     }
     let sent = link.call(Request::ShortOfMemory, Some(id), replica.timings.comparison);

@@ -2,7 +2,6 @@
 
 mod answers;
 pub(crate) mod appends;
-mod compat;
 mod full_disk;
 pub(crate) mod handlers;
 pub(crate) mod server;

@@ -148,19 +148,6 @@ fn ranges_end_on_sunday_and_days_move_with_the_month() {
 }
 
 #[test]
-fn older_nodes_get_only_what_they_read() {
-    for (expression, expected) in [
-        ("0 9  * * wed,sat-SUN/2 ", Some("0 9  * * wed,sat-7/2 ")),
-        (" 0 9 * jul 0-0 ", Some(" 0 9 * jul 0-0 ")),
-        ("@daily", Some("@daily")),
-        ("0 9 1,l * *", None),
-        ("0 0 9 * * fri#2", None),
-    ] {
-        assert_eq!(rewrite_for_older_nodes(expression).as_deref(), expected);
-    }
-}
-
-#[test]
 fn an_expression_that_cannot_mean_what_it_gets_has_a_warning() {
     for (expression, effect, way_out) in [
         (

@@ -146,9 +146,7 @@ async fn record_for(
     Ok(match original {
         Some(original) => {
             let mut letter = dead_letter(stamper, key, &original.record, due_letter);
-            if replica.log_format.current() >= 4 {
-                embed_original(&mut letter, &original);
-            }
+            embed_original(&mut letter, &original);
             letter
         }
         None => stamper.work_op(

@@ -149,9 +149,8 @@ impl DeadlineExtender {
                 .map(|grant| reader.answer_action(grant, Verdict::Unsent));
             return unsent.chain([WorkAction::Drain { token: self.token }]).collect();
         }
-        // Deliveries to a member can be resumed only from log format 5 on, and only if the client itself did not ask to
-        // stop them.
-        let can_resume = state.log_format() >= 5 && !self.local.has_drained.load(Relaxed);
+        // Deliveries to a member can be resumed only if the client itself did not ask to stop them.
+        let can_resume = !self.local.has_drained.load(Relaxed);
         match seen
             .drained
             .take_if(|(since, _)| can_resume && self.contact.has_sent_command_since(*since))

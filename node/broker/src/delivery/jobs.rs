@@ -3,7 +3,6 @@
 use std::{io, sync::Arc};
 
 use wiber_protocol::{
-    job::JOBS_FORMAT,
     jobs::DeferScope,
     line::HandedOut,
     work::backoff_after,
@@ -95,10 +94,7 @@ impl JobReader {
         *grants = unread;
         let (definition, marks): (_, Vec<_>) = {
             let state = self.replica.state.read();
-            let (group, may_have_steps) = (
-                self.group(&state),
-                self.key.is_queue() && state.log_format() >= JOBS_FORMAT,
-            );
+            let (group, may_have_steps) = (self.group(&state), self.key.is_queue());
             let marks = read.iter().map(|grant| {
                 let most = group.and_then(|group| group.max_attempts(grant.offset));
                 // If the job has ended since it was delivered, it is no longer known whether it has steps. Assume that
@@ -161,26 +157,16 @@ impl JobReader {
 }
 
 impl Replica {
-    /// Returns whether [`Self::defer_unreadable`] can delay a job, so that later jobs are delivered first. Before log
-    /// format 4 it cannot, and the job is redelivered at once.
-    pub(crate) fn can_defer_unreadable(&self) -> bool {
-        self.log_format.current() >= 4
-    }
-
     /// Returns a job to its group because this node cannot read the record. The delivery does not count as an attempt.
     pub(crate) fn defer_unreadable(&self, key: &Key, receipt: Receipt) {
-        let verdict = if self.can_defer_unreadable() {
-            Verdict::Defer {
-                delay_ms: self
-                    .read_failures
-                    .delay()
-                    .as_millis()
-                    .try_into()
-                    .unwrap_or(u64::MAX),
-                scope: DeferScope::Job,
-            }
-        } else {
-            Verdict::Unsent
+        let verdict = Verdict::Defer {
+            delay_ms: self
+                .read_failures
+                .delay()
+                .as_millis()
+                .try_into()
+                .unwrap_or(u64::MAX),
+            scope: DeferScope::Job,
         };
         self.local_members
             .post(key, WorkAction::Answer { receipt, verdict });

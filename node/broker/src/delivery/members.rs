@@ -27,9 +27,6 @@ use crate::{
 /// Otherwise the last attempt could go to that member, and the record would become a dead letter without being
 /// processed. Some members leave as soon as their previous acknowledgement is confirmed.
 const LAST_ATTEMPT_PAUSE: Duration = Duration::from_millis(1);
-/// How long a member pauses after an unreadable record. Before log format 4, the record is redelivered at once, so the
-/// member would otherwise retry in a tight loop.
-const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipEnd {
@@ -71,7 +68,6 @@ pub struct DeliveryFeed {
     read: u64,
     skips: u64,
     extends: bool,
-    must_pause: bool,
 }
 
 /// The next output for a member's client.
@@ -108,7 +104,6 @@ impl Membership {
             local: self.local.clone(),
             contact: self.contact.clone(),
             read: 0,
-            must_pause: false,
             extends: group.holder(self.token)?.extends,
             skips: group.holder(self.token)?.skips_before,
         })
@@ -174,19 +169,13 @@ impl Membership {
 
     /// Leaves the group, but the worker keeps its records until their deadlines.
     pub fn detach(mut self) {
-        let (token, sent) = (self.token, self.last_sent_delivery());
-        let (parting, extensions) = if self.replica.log_format.current() >= 4 {
-            (Parting::Detached { sent }, Vec::new())
-        } else {
-            (
-                Parting::Dismissed { sent },
-                self.build_answers(&Verdict::Extend, |delivery| delivery <= sent),
-            )
+        let leave = WorkAction::Leave {
+            token: self.token,
+            parting: Parting::Detached {
+                sent: self.last_sent_delivery(),
+            },
         };
-        let actions = [WorkAction::Leave { token, parting }]
-            .into_iter()
-            .chain(extensions);
-        self.replica.local_members.post_all(&self.key, actions);
+        self.replica.local_members.post(&self.key, leave);
         self.may_be_known = false;
     }
 
@@ -273,9 +262,6 @@ impl Drop for Membership {
 impl DeliveryFeed {
     /// Waits until there is something to send. Fails when the membership has ended.
     pub async fn next_output(&mut self) -> Result<MemberOutput, MembershipEnd> {
-        if std::mem::take(&mut self.must_pause) {
-            Box::pin(tokio::time::sleep(UNREADABLE_PAUSE)).await;
-        }
         loop {
             let (skip, next) = self.with_unread_deliveries(|group, next| {
                 let is_last = |grant: &DeliveryGrant| Some(grant.attempt) >= group.max_attempts(grant.offset);
@@ -379,7 +365,6 @@ impl DeliveryFeed {
             self.local.is_dismissed.store(true, Relaxed);
             return Err(error.into());
         }
-        self.must_pause = !replica.can_defer_unreadable();
         Ok(())
     }
 

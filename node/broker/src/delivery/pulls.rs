@@ -93,9 +93,7 @@ impl PulledJobs {
             reader.give_back(grant);
         }
         match failure.filter(|_| self.jobs.is_empty()) {
-            Some(error) if !replica.can_defer_unreadable() || !replica.other_members().is_empty() => {
-                Err(error.into())
-            }
+            Some(error) if !replica.other_members().is_empty() => Err(error.into()),
             _ => Ok(!self.jobs.is_empty()),
         }
     }
@@ -121,14 +119,10 @@ impl Replica {
         knows_steps: bool,
     ) -> Result<Option<DeliveryForecast>, GroupRefusal> {
         let state = self.state.read();
-        let Some(group) = state.consumers.get(key) else {
-            // Groups from before log format 3 are stored in `state.groups`. Return `None` for them, so that the caller
-            // commits the pull. That commit upgrades the log format, and so converts the group.
-            let old = state.groups.get(&key.topic, &key.name);
-            return old
-                .map(|_| None)
-                .ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup));
-        };
+        let group = state
+            .consumers
+            .get(key)
+            .ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup))?;
         let forecast =
             DeliveryForecast::compute(self, &state, key, group, ChoiceLimits::for_record_count(1, 0));
         let is_worthwhile = forecast.has_work()

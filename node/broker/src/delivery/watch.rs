@@ -90,7 +90,7 @@ fn remove_holders_on_full_disk(replica: &Replica) {
     let Leader::Own { term } = replica.leader() else {
         return;
     };
-    if replica.disk_space.is_full() && replica.log_format.current() >= 4 {
+    if replica.disk_space.is_full() {
         let (until_ms, parting) = (
             replica.leader_clock.now_ms(term) + EARLY_REMOVAL_MS,
             Parting::Excused,

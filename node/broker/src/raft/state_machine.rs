@@ -420,7 +420,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
-        if snapshot.is_format_2() {
+        if snapshot.log_format() > self.index.log().version() {
             let (done, wait) = completion_channel();
             self.index.log().raise_version(snapshot.log_format(), done);
             await_flush(wait).await?;

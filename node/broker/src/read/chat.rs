@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use parking_lot::RwLock;
 use tokio::time::Instant;
-use wiber_protocol::chat::{message::AMENDMENTS_FORMAT, rooms::EXACT_UNREAD};
+use wiber_protocol::chat::rooms::EXACT_UNREAD;
 use wiber_state::{Committed, Filter, Query, Start, State, Topic, Unread, mutant};
 
 use super::fetch::FetchError;
@@ -138,7 +138,7 @@ impl Replica {
                 }
             });
         }
-        if unknown.is_empty() || !self.is_located(name) {
+        if unknown.is_empty() {
             return Ok(counts);
         }
         let Some(reader) = Box::pin(self.chat_reader(name)).await? else {
@@ -161,13 +161,6 @@ impl Replica {
         let counts = Box::pin(self.search_chat(&reader, count)).await?;
         *cost += reader.rows.cost();
         Ok(counts)
-    }
-
-    /// Returns false while this node, after an upgrade, has yet to make its first locators. From log format 8 on, reads
-    /// wait for them instead.
-    pub(crate) fn is_located(&self, name: &str) -> bool {
-        let is_compact = self.state.read().topics.get(name).is_some_and(Topic::is_compact);
-        is_compact || self.log_format.current() >= AMENDMENTS_FORMAT || self.are_segments_located()
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use wiber_protocol::{
     ids::{LogId, RaftId},
     membership::Member,
-    rpc::{FOLLOWERS_READ_FRAMES, HistoryRequest, ReadIndexReply, Request, Response},
+    rpc::{HistoryRequest, ReadIndexReply, Request, Response},
 };
 use wiber_state::mutant::{self, Mutant};
 
@@ -45,15 +45,9 @@ impl Replica {
             }
             Leader::Own { .. } => self.own_read_index().await,
             Leader::Other { id, member, .. } => {
-                let is_understood = self
-                    .links
-                    .link_to(&member)
-                    .connected()
-                    .is_some_and(|connected| connected.max_frame_version() >= FOLLOWERS_READ_FRAMES);
                 // The leader counts a `FollowersRead` as a confirmation of its leadership, like an answer to a
                 // heartbeat. So send one only if this node would accept a heartbeat from this leader.
-                let request = if is_understood
-                    && self.histories.refusal(id).is_none()
+                let request = if self.histories.refusal(id).is_none()
                     && self.out_of_service.borrow().reason().is_none()
                 {
                     Request::FollowersRead {
@@ -92,7 +86,7 @@ impl Replica {
                 .links
                 .get(&member)
                 .filter(|_| self.histories.refusal(id).is_none())?;
-            link.connected().filter(|connected| can_compare(connected))?;
+            link.connected().filter(|_| can_compare())?;
             let request = Request::History(HistoryRequest { at: Vec::new() });
             match link
                 .call(request, Some(id), self.timings.subscription_start)

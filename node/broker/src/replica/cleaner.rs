@@ -1,7 +1,5 @@
 //! The state of cleaning that a node keeps only in memory.
 
-use std::sync::atomic::AtomicU64;
-
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -12,9 +10,6 @@ pub(crate) struct Cleaner {
     ///
     /// Cleaning holds this permit from before it reads the records until their copies are committed.
     pub copy_turn: Semaphore,
-    /// The log index of a cancelled erasure. Log formats below 4 cannot record a cancellation, so the leader stores it
-    /// here, in memory.
-    pub cancelled: AtomicU64,
     /// The message that explains why cleaning is paused. Set only while cleaning is needed but has too little disk
     /// space to run.
     pub obstacle: Mutex<Option<String>>,
@@ -24,7 +19,6 @@ impl Default for Cleaner {
     fn default() -> Self {
         Self {
             copy_turn: Semaphore::new(1),
-            cancelled: AtomicU64::new(0),
             obstacle: Mutex::default(),
         }
     }

@@ -53,7 +53,7 @@ fn network_mismatch_warning(replica: &Replica) -> Option<TimingWarning> {
     members.sort_by(|a, b| a.name.cmp(&b.name));
     let other = members.iter().filter_map(|member| {
         let connected = replica.links.get(member)?.connected()?;
-        let network = connected.hello.as_ref()?.network?;
+        let network = connected.hello.network?;
         (network != own).then_some((member.name.as_str(), network))
     });
     let (names, networks): (Vec<&str>, Vec<NetworkKind>) = other.unzip();

@@ -40,6 +40,7 @@ use crate::{
     observe::{counters::Counters, trace::Trace},
     platform::{faults::Faults, runtime},
     raft::RaftState,
+    refusal::Unavailable,
     replica::{Replica, ReplicaCell},
     report::{
         backup::{self, BackupError},
@@ -209,13 +210,17 @@ impl StatusBoard {
         status.recovered = Some(replica.recovered);
         status.zone_rules = Some(replica.zone_rules());
         status.limits = Some(replica.log_format.limits());
-        status.ended_jobs = replica.log_format.ended_jobs();
+        status.ended_jobs = Some(replica.log_format.ended_jobs());
         self.add_memory_status(status, replica);
         if state.is_leader() {
             status.open_log_format = replica.log_format.available_newer_format();
         }
         let limits = replica.log_format.warnings().into_iter();
         status.warnings.extend(limits.map(|(_, warning)| warning));
+        status.warnings.extend(replica.log_format.outdated_members());
+        if let Some(Unavailable::OutOfService(reason)) = replica.format_obstacle() {
+            status.warnings.push(reason);
+        }
         status.warnings.extend(replica.histories.warning());
         status.warnings.extend(replica.why_no_leader());
         let slow = slowness::timing_warnings(replica, &figures).into_iter();
@@ -305,7 +310,7 @@ impl StatusBoard {
             copied_bytes: state.upkeep.copied_bytes,
         });
         status.groups = groups_by_lag(replica, state);
-        status.group_count = (state.groups.len() + state.consumers.len()) as u64;
+        status.group_count = state.consumers.len() as u64;
         status.groups.truncate(STATUS_GROUPS);
     }
 
@@ -467,6 +472,9 @@ impl StatusSource for StatusBoard {
                     stalled.as_secs()
                 ));
             }
+            if let Some(Unavailable::OutOfService(reason)) = replica.format_obstacle() {
+                return Err(reason);
+            }
             if !replica.state.read().has_all_records() {
                 return Err("this node is still copying records from the leader".to_owned());
             }
@@ -474,6 +482,10 @@ impl StatusSource for StatusBoard {
                 .await_read_index()
                 .await
                 .map_err(|error| replica.why_no_leader().unwrap_or_else(|| error.to_string()))?;
+            // A new cluster gets its log format just after its first election.
+            tokio::time::timeout(replica.timings.read_index, replica.await_served_format())
+                .await
+                .map_err(|_| "the leader has not set the log format yet")?;
             // A member that cannot vote yet is not ready. In a rolling restart, the supervisor stops the next node as
             // soon as this one is ready, and the cluster then needs this node's vote for a majority.
             let voter_sets = replica.raft.state(|state| state.membership()).voter_sets;

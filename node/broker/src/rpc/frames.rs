@@ -74,7 +74,6 @@ pub(crate) fn term_of(request: &Request) -> u64 {
         | Request::Withdraw { .. }
         | Request::ReadIndex
         | Request::FollowersRead { .. }
-        | Request::DiskSpace { .. }
         | Request::DiskReport { .. }
         | Request::Entries { .. }
         | Request::Configuration { .. }

@@ -29,7 +29,7 @@ use wiber_protocol::{
     event::RpcKind,
     ids::RaftId,
     membership::Member,
-    rpc::{Hello, MaxFormat, Request, Response},
+    rpc::{Hello, Request, Response},
 };
 
 use self::worker::Worker;
@@ -100,21 +100,8 @@ pub(crate) struct Connected {
     pub address: Member,
     /// A number that is different for each connection of this link.
     pub number: u64,
-    /// The peer's handshake message. `None` if the peer runs an old version that does not know [`Request::Hello`].
-    pub hello: Option<Hello>,
-}
-
-impl Connected {
-    /// Returns the newest version of the RPC frames that the peer reads, see [`wiber_protocol::rpc::FRAMES`].
-    pub(crate) fn max_frame_version(&self) -> u32 {
-        self.hello.as_ref().map_or(1, |hello| hello.frames)
-    }
-
-    pub(crate) fn max_format(&self) -> MaxFormat {
-        self.hello
-            .as_ref()
-            .map_or(MaxFormat::of_frames(1), |hello| hello.max_format)
-    }
+    /// The peer's handshake message.
+    pub hello: Hello,
 }
 
 struct LinkState {

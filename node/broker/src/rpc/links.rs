@@ -68,12 +68,9 @@ impl Links {
     pub(crate) fn reaches(&self, id: RaftId, member: &Member) -> bool {
         let connected = self.get(member).and_then(|link| link.connected());
         connected.is_some_and(|connected| {
-            // Accept a peer that sent no handshake message (`hello`), because the first release sends none. Accept a
-            // missing cluster id, because the peer may have connected before it joined.
-            connected.hello.as_ref().is_none_or(|hello| {
-                let is_own = |cluster| Some(cluster) == self.local.identity.ids().0;
-                hello.raft_id == id && hello.cluster.is_none_or(is_own)
-            })
+            // Accept a missing cluster id, because the peer may have connected before it joined.
+            let is_own = |cluster| Some(cluster) == self.local.identity.ids().0;
+            connected.hello.raft_id == id && connected.hello.cluster.is_none_or(is_own)
         })
     }
 

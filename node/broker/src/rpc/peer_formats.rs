@@ -10,7 +10,7 @@ use wiber_protocol::{ids::RaftId, rpc::MaxFormat};
 use crate::platform::runtime;
 
 /// Maximum number of remembered nodes. At this limit, adding a node evicts an arbitrary other node. An evicted member
-/// that is running reports its format again within a second.
+/// reports its format again with its next connection.
 const MAX_PEERS: usize = 256;
 /// The pause after a failed write of the file.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
@@ -19,18 +19,11 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 type Formats = BTreeMap<RaftId, MaxFormat>;
 
 /// The file stores each node's log format as one number: `format * STORED_FORMAT_FACTOR`, plus 1 if the format is
-/// pinned.
-///
-/// For a node older than log format 4, the file stores that node's [`wiber_protocol::rpc::FRAMES`] instead, because old
-/// versions expect that value in the file.
+/// pinned. A smaller number is the frame version of a node that has reported nothing else.
 const STORED_FORMAT_FACTOR: u32 = 1_000;
 
 fn to_number(max: MaxFormat) -> u32 {
-    if MaxFormat::of_frames(max.frames()) == max {
-        max.frames()
-    } else {
-        max.format.saturating_mul(STORED_FORMAT_FACTOR) | u32::from(max.is_pinned)
-    }
+    max.format.saturating_mul(STORED_FORMAT_FACTOR) | u32::from(max.is_pinned)
 }
 
 fn from_number(number: u32) -> MaxFormat {

@@ -2,7 +2,6 @@
 
 mod amending;
 mod announcing;
-mod compat;
 mod deleting;
 mod directory;
 mod erasing;
@@ -124,14 +123,7 @@ impl Calls {
 
     async fn serve_call(&self, call: Call, cost: &mut u64) -> Result<Response, CallError> {
         Ok(Response::Reply(match call {
-            Call::Send(message) => {
-                return Ok(Response::Stored(
-                    match Box::pin(self.send(&message, cost)).await? {
-                        Some(stored) => stored,
-                        None => Box::pin(self.send_in_format_6(&message, cost)).await?,
-                    },
-                ));
-            }
+            Call::Send(message) => return Ok(Response::Stored(Box::pin(self.send(&message, cost)).await?)),
             Call::Read {
                 topic,
                 person,
@@ -159,7 +151,7 @@ impl Calls {
                 listable,
             } => Reply::List(Box::pin(self.list(person, (after, limit), &listable, cost)).await?),
             Call::Removal(person) => {
-                Reply::Removal(Box::pin(self.session.last_removals(&[person])).await?.remove(0))
+                Reply::Removal(Box::pin(self.session.removals(&[person])).await?.remove(0))
             }
             Call::News { after, with_rows } => {
                 return Ok(Box::pin(self.session.changes_for_gateway(after, with_rows))
@@ -243,7 +235,7 @@ impl Calls {
                 .ok_or(CallError::Declined(Declined::LostPosition))
         };
         let mut created = check().await;
-        if created.is_err() || replica.log_format.current() < wiber_protocol::chat::op::PARTICIPANTS_FORMAT {
+        if created.is_err() {
             // This node may only be behind.
             self.session.strong_replica().await?;
             created = check().await;

@@ -22,10 +22,8 @@ use crate::{
         status::BackupParts,
     },
     rights::{ClusterRight, Forbidden},
-    upkeep::{
-        cleaning::{Cancelled, EraseError},
-        log_format::SwitchError,
-    },
+    upgrade::SwitchError,
+    upkeep::cleaning::EraseError,
 };
 
 /// The requests of a continuous backup are written to the audit log only once per this period, because there are so
@@ -40,8 +38,6 @@ pub struct Controls(Session);
 pub enum CleanError {
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    #[error("this needs log format 3, but {0}")]
-    OldFormat(String),
     #[error(transparent)]
     NotNow(#[from] EraseError),
     #[error(transparent)]
@@ -115,7 +111,7 @@ impl Session {
 
     fn replica_for_backup(&self, cluster_id: ClusterId) -> Result<Arc<Replica>, BackupError> {
         self.rights.check_cluster(ClusterRight::Backup)?;
-        let replica = self.broker.replica().ok_or(BackupError::NoCluster)?;
+        let replica = self.broker.replica.get().ok_or(BackupError::NoCluster)?;
         let is_same = replica.links.cluster_id() == Some(cluster_id);
         is_same.then_some(replica).ok_or(BackupError::OtherCluster)
     }
@@ -169,8 +165,7 @@ impl Controls {
     /// Switches the log to a newer format. Returns the format before and after.
     pub async fn switch_format(&self, wanted: u32) -> Result<(u32, u32), SwitchError> {
         let replica = self.0.broker.replica.get().ok_or(SwitchError::NotLeading)?;
-        replica.check_old_gateways(wanted).await?;
-        replica.switch_format(wanted, "switch-format").await
+        replica.switch_format(wanted).await
     }
 
     /// Starts erasing all deleted records from the disks. The erasure is complete when [`Self::cleaned_before`] has reached
@@ -178,14 +173,11 @@ impl Controls {
     pub async fn clean(&self) -> Result<u64, CleanError> {
         let replica = self.0.broker.serving_replica()?;
         replica.check_room_to_erase().await?;
-        if let Err(SwitchError::Blocked(obstacle)) = replica.switch_format(3, "clean").await {
-            return Err(CleanError::OldFormat(obstacle));
-        }
         Ok(replica.erase().await?)
     }
 
-    /// Cancels the erasure that [`Self::clean`] has started.
-    pub async fn cancel_clean(&self) -> Result<Cancelled, CleanError> {
+    /// Cancels the erasure that [`Self::clean`] has started. Returns whether one was running.
+    pub async fn cancel_clean(&self) -> Result<bool, CleanError> {
         Ok(self.0.broker.serving_replica()?.cancel_erasure().await?)
     }
 

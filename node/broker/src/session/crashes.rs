@@ -60,7 +60,6 @@ impl Session {
     pub async fn confirm_crash_report(&self, queue: &str, ticket: u64) -> Result<(), GroupRefusal> {
         let key = Key::queue(queue);
         self.authorize_group_request(&key, false).await?;
-        self.check_format().await?;
         self.group_requests()
             .change_group(&key, WorkAction::CrashReported { letter: ticket })
             .await

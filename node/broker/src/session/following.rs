@@ -9,7 +9,7 @@ use wiber_state::Committed;
 use super::{ReadError, Session};
 use crate::{
     budget::output::Account,
-    delivery::released_results::ResultFeed,
+    delivery::results_topic::ResultFeed,
     platform::pauses::yield_if_slice_used,
     read::{
         cursor::{Cursor, NextRead},
@@ -47,9 +47,6 @@ impl Session {
         let replica = self.local_replica().await?;
         let subjects: Option<Box<str>> = keys.as_ref().map(Keys::as_str).map(Into::into);
         self.check_keys(pattern, subjects.as_deref())?;
-        if keys.is_none() {
-            replica.warn_of_missed_results(pattern);
-        }
         let wants_stored = request.table || request.start != SubscribeStart::New;
         let results = subjects
             .as_deref()

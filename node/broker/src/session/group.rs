@@ -1,11 +1,9 @@
 //! A user's requests to consumer groups: joining, pulling, settings and dead letters. Answers to jobs go through a
 //! [`Writer`](super::Writer).
 
-mod compat;
 mod feed;
-mod page;
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc};
 
 use tokio::time::timeout;
 use wiber_protocol::{
@@ -19,87 +17,13 @@ pub use self::feed::{FeedError, MemberFeed, MemberNews};
 use super::{AccessError, Session, audit};
 pub use crate::{broker::BegunPull, delivery::OnSend};
 use crate::{
-    broker::{GroupRequests, JoinedMember, Joining},
-    delivery::{self, Job, PulledJobs},
+    broker::{GroupRequests, Joining},
+    delivery::{Job, Membership, PulledJobs},
     observe::counters::increment_by,
     refusal::GroupRefusal,
     replica::Replica,
     rights::{SubjectUse, TopicRight},
 };
-
-/// A membership in a group. Dropping it leaves the group.
-pub struct Membership(MembershipKind);
-
-enum MembershipKind {
-    Member(delivery::Membership),
-    /// A group membership in log formats before 3, which a coordinator task on the leader manages.
-    Coordinated(delivery::compat::Membership),
-}
-
-impl Membership {
-    /// Stops assigning new records to this member. Returns `false` if the log format is too old for that.
-    pub fn drain(&self) -> bool {
-        let MembershipKind::Member(membership) = &self.0 else {
-            return false;
-        };
-        membership.drain();
-        true
-    }
-
-    /// Makes this node keep extending the deadline of each record that the member holds, for at most `longest` per
-    /// record. Returns `false` if the log format is too old for such extensions.
-    pub fn auto_extend_deadlines(&mut self, longest: Duration) -> bool {
-        let MembershipKind::Member(membership) = &mut self.0 else {
-            return false;
-        };
-        membership.start_extending_deadlines(longest);
-        true
-    }
-
-    /// Records that the member's client has sent a ping, which shows that it is alive.
-    pub fn note_ping(&self) {
-        if let MembershipKind::Member(membership) = &self.0 {
-            membership.record_ping();
-        }
-    }
-
-    /// Records that the worker has received all records that were sent so far. Returns whether this node extends their
-    /// deadlines on the worker's behalf.
-    pub fn mark_records_received(&self) -> bool {
-        matches!(&self.0, MembershipKind::Member(membership) if membership.record_taken())
-    }
-
-    /// Stops further deliveries to the member, and returns records to the group without counting their deliveries as
-    /// attempts.
-    ///
-    /// `after` is the receipt of a delivery: only the records delivered after it are returned. With `None`, all of the
-    /// member's records are returned.
-    ///
-    /// The result is `false` if the log format is too old, or if the receipt belongs to another group.
-    pub fn stop(&mut self, after: Option<&str>) -> bool {
-        match &mut self.0 {
-            MembershipKind::Member(membership) => membership.stop(after),
-            MembershipKind::Coordinated(_) => false,
-        }
-    }
-
-    /// Leaves the group, but lets the worker keep its records until their deadlines. Keeping the records needs log
-    /// format 3.
-    pub fn detach(self) {
-        if let MembershipKind::Member(membership) = self.0 {
-            membership.detach();
-        }
-    }
-
-    /// Returns the record at `offset` to the group, unacknowledged. The result is `false` if the member does not hold
-    /// that record.
-    pub async fn nack(&mut self, offset: u64) -> bool {
-        match &mut self.0 {
-            MembershipKind::Member(membership) => membership.nack(offset),
-            MembershipKind::Coordinated(membership) => membership.nack(offset).await,
-        }
-    }
-}
 
 impl Session {
     /// Creates a group at `start`, or changes its settings.
@@ -270,22 +194,14 @@ impl Session {
                 Outcome::Unknown
             });
         }
-        let (side, source) = match joined? {
-            JoinedMember::Member(membership, feed) => {
-                (MembershipKind::Member(membership), feed::FeedSource::Member(feed))
-            }
-            JoinedMember::Coordinated(membership, handle) => (
-                MembershipKind::Coordinated(membership),
-                feed::FeedSource::Coordinated(compat::Assignments::new(replica, handle)),
-            ),
-        };
+        let (membership, deliveries) = joined?;
         let feed = MemberFeed {
             session: self.clone(),
             key,
-            source,
+            deliveries,
             has_redelivered: false,
         };
-        Ok((Membership(side), feed))
+        Ok((membership, feed))
     }
 
     /// Fails if the user may not be a member of this topic's groups.

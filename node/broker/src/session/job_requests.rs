@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use wiber_protocol::{
     job::{
-        Enqueued, FLOWS_FORMAT, JOBS_FORMAT, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WAITS,
-        Steered, Steering, WorkerInfo,
+        Enqueued, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WAITS, Steered, Steering, WorkerInfo,
     },
     job_op::{HEADER_KILL, JobOp, JobOutcome, serial_at},
     line::JobReply,
@@ -40,22 +39,9 @@ pub struct JobWaits {
 }
 
 impl Session {
-    /// Returns the cluster's log format. If the local value is below `JOBS_FORMAT`, checks again after a strong read,
-    /// because the cluster might have switched in an entry that this node has not applied yet.
-    pub async fn log_format(&self) -> Result<u32, AccessError> {
-        let format = self.broker.serving_replica()?.log_format.current();
-        if format >= JOBS_FORMAT {
-            return Ok(format);
-        }
-        Box::pin(async {
-            let replica = self.strong_replica().await?;
-            // A new cluster is about to set its first log format, so wait briefly for that.
-            let mut applied = replica.watermarks.watch_applied();
-            let is_founded = applied.wait_for(|_| !replica.log_format.is_new());
-            drop(tokio::time::timeout(replica.timings.election_timeout_max, is_founded).await);
-            Ok(replica.log_format.current())
-        })
-        .await
+    /// Returns the log format that this node has applied.
+    pub fn log_format(&self) -> Result<u32, AccessError> {
+        Ok(self.broker.serving_replica()?.log_format.current())
     }
 
     /// Stores the worker's description. The session attaches it to every later request to join a group or to pull jobs.
@@ -211,9 +197,6 @@ impl Session {
                 .right_or_ownership(SubjectUse::manage(queue, None), steering == Steering::Cancel)
                 .await?;
             let replica = self.replica_of_queue(queue).await?;
-            if kills && replica.log_format.current() < FLOWS_FORMAT {
-                return Err(GroupRefusal::Refused(PublishOutcome::NeedsFormat(FLOWS_FORMAT)));
-            }
             let Some(view) = replica.find_job(queue, job).await? else {
                 return Ok(Steered::default());
             };
@@ -351,23 +334,14 @@ impl Session {
         }
     }
 
-    pub async fn job_waits(&self) -> Result<JobWaits, GroupRefusal> {
-        self.check_format().await?;
+    pub fn job_waits(&self) -> Result<JobWaits, GroupRefusal> {
         Ok(JobWaits {
             session: self.clone(),
             waits: WaitSet::new(self.broker.serving_replica()?),
         })
     }
 
-    pub(super) async fn check_format(&self) -> Result<(), GroupRefusal> {
-        let has_records = self.log_format().await? >= JOBS_FORMAT;
-        has_records
-            .then_some(())
-            .ok_or(GroupRefusal::Refused(PublishOutcome::NeedsFormat(JOBS_FORMAT)))
-    }
-
     pub(super) async fn replica_of_queue(&self, queue: &str) -> Result<Arc<Replica>, GroupRefusal> {
-        self.check_format().await?;
         let replica = self.strong_replica().await?;
         let exists = replica.state.read().jobs.has_queue(queue);
         exists.then_some(replica).ok_or(NO_QUEUE)

@@ -6,11 +6,8 @@
 use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
 
 use tokio::time::timeout;
-use wiber_protocol::{
-    job::{
-        Figures, JOBS_FORMAT, ListedWorker, MAX_LISTED_RUNNING, MAX_LISTED_WORKERS, WorkerList, WorkerQueue,
-    },
-    rpc::PublishOutcome,
+use wiber_protocol::job::{
+    Figures, ListedWorker, MAX_LISTED_RUNNING, MAX_LISTED_WORKERS, WorkerList, WorkerQueue,
 };
 use wiber_state::{Holder, Key};
 
@@ -130,9 +127,6 @@ impl Session {
     ) -> Result<Figures, GroupRefusal> {
         queue.map_or(Ok(()), |queue| self.check_reader(queue))?;
         let (replica, is_stale) = self.possibly_stale_replica().await?;
-        if replica.log_format.current() < JOBS_FORMAT {
-            return Err(GroupRefusal::Refused(PublishOutcome::NeedsFormat(JOBS_FORMAT)));
-        }
         let _room = account.reserve_answer_page(0).await;
         let (mut page, mut names) = (Figures::default(), 0);
         (page.at_ms, page.stale) = (self.now_us() / 1_000, is_stale);

@@ -105,9 +105,6 @@ impl Session {
             ReadSelect::TableFrom => (Filter::Table { tombstones: true }, None),
         };
         let replica = self.replica_to_read(topic, key, read.consistency).await?;
-        if key.is_none() {
-            replica.warn_of_missed_results(topic);
-        }
         let mut query = Query {
             limit: read.limit,
             filter,

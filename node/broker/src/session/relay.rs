@@ -58,7 +58,6 @@ impl Session {
     /// from any user.
     pub fn relay(&self, text: String) -> Result<(), AccessError> {
         self.rights.check_topic(TopicRight::Publish, ">")?;
-        self.note_relayed(&text);
         if let Some(relay) = self.broker.relay.get() {
             // Ignore an error, which only means that there is no listener.
             drop(relay.send((self.relay_id(), text)));

@@ -8,7 +8,7 @@ use wiber_protocol::{
     job_op::{JobOutcome, NOTES_TOPIC},
     line::check_topic,
     record::{Batch, LARGEST_BODY_BYTES, Record},
-    restore::{RESTORE_FORMAT, Request, Restored, Standing},
+    restore::{Request, Restored, Standing},
     rpc::PublishOutcome,
 };
 use wiber_telemetry::audit::{Entry, Outcome};
@@ -122,9 +122,7 @@ impl Session {
         batches: Vec<Vec<Record>>,
         first: Option<Restored>,
     ) -> Result<Standing, RestoreError> {
-        if self.strong_replica().await?.log_format.current() < RESTORE_FORMAT {
-            return Err(RestoreError::Refused(self.format_refusal(RESTORE_FORMAT)));
-        }
+        self.strong_replica().await?;
         let Some(first) = first else {
             return Ok(Standing::Absent);
         };

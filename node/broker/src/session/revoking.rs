@@ -5,7 +5,7 @@
 
 use wiber_protocol::{
     record::{Extras, Record},
-    revocation::{ConnectionName, REVOCATIONS_FORMAT, Revocation, Sender},
+    revocation::{ConnectionName, Revocation, Sender},
     rpc::PublishOutcome,
 };
 use wiber_state::mutant::{self, Mutant};
@@ -49,15 +49,6 @@ impl Session {
             return Ok(false);
         }
         let replica = self.broker.serving_replica().map_err(AccessError::from)?;
-        // Do nothing if the log format is too old for revocations, because a revocation must not cause a format
-        // upgrade. First confirm the format with a strong read: this node might not have applied a recent upgrade yet.
-        let is_older = || replica.log_format.current() < REVOCATIONS_FORMAT;
-        if is_older() {
-            replica.await_read_index().await.map_err(AccessError::from)?;
-            if is_older() {
-                return Ok(false);
-            }
-        }
         let user = self.user_hash();
         names.retain(|name| !replica.state.read().revocations.has_revoked_name(user, *name));
         if names.is_empty() || mutant::is_broken(Mutant::RevocationNotCommitted) {

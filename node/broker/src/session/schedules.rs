@@ -8,11 +8,10 @@ mod error;
 mod listing;
 mod steering;
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use wiber_protocol::{
-    job::JOBS_FORMAT,
     line::{PublishCommand, PublishOptions},
     record::{Extras, Record},
     revocation::REVOKED_REASON,
@@ -22,31 +21,12 @@ use wiber_protocol::{
 
 pub use self::error::ScheduleError;
 use super::{AccessError, Session};
-use crate::{broker::Route, replica::Replica, rights::SubjectUse, write::PublishResult};
+use crate::{broker::Route, rights::SubjectUse, write::PublishResult};
 
 /// How long a request to declare a schedule waits for the clock of a newly started node to be synchronised.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Session {
-    /// Returns the replica once it has caught up with the leader.
-    ///
-    /// The schedules of a `queue` need log format 5. With an older format, this fails instead of upgrading the format.
-    async fn replica_for_schedules(&self, queue: Option<&str>) -> Result<Arc<Replica>, ScheduleError> {
-        let replica = self.strong_replica().await?;
-        let format = &replica.log_format;
-        let Some(queue) = queue.filter(|_| format.current() < JOBS_FORMAT) else {
-            return Ok(replica);
-        };
-        let way_out = match format.blocking_member(JOBS_FORMAT) {
-            None if format.is_new() => return Err(ScheduleError::NoQueue(queue.to_owned())),
-            None => "so run".to_owned(),
-            Some(obstacle) => format!("but {obstacle}; then run"),
-        };
-        Err(ScheduleError::NeedsUpgrade(format!(
-            "the schedules of a queue need log format {JOBS_FORMAT}, {way_out} `wiber switch-format`"
-        )))
-    }
-
     async fn check_may_publish_runs(&self, schedule: &Schedule) -> Result<(), ScheduleError> {
         let message = PublishCommand {
             topic: &schedule.topic,

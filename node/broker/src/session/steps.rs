@@ -57,7 +57,6 @@ impl Session {
                 (replica, serial, None)
             }
             StepsOf::Receipt(text) => {
-                self.check_format().await?;
                 let replica = self.strong_replica().await?;
                 let receipt = replica
                     .receipts(queue, QUEUE_GROUP)

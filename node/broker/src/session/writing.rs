@@ -66,8 +66,6 @@ pub enum WriteError {
     #[error("cannot read the job, to learn where its result belongs: {0}")]
     UnreadableJob(FetchError),
     #[error("{0}")]
-    NeedsUpgrade(String),
-    #[error("{0}")]
     Invalid(LineError),
 }
 
@@ -120,11 +118,6 @@ pub struct Writer {
 impl Message {
     pub fn id(&self) -> Option<&str> {
         self.id.as_deref()
-    }
-
-    /// Returns the log format that this message needs in an atomic batch: 4 if it is delayed, otherwise `None`.
-    pub fn format_in_batch(&self) -> Option<u32> {
-        self.options.delay.map(|_| 4)
     }
 
     /// Returns the announced size of the body.
@@ -343,11 +336,7 @@ impl Writer {
     ) -> Result<(), WriteError> {
         let (key, receipt) = self.authorize_and_parse_receipt(group, receipt).await?;
         let error = match &verdict {
-            Verdict::Nack { error, .. } | Verdict::Reject { error }
-                if key.is_queue() && self.session.broker.keeps_job_details() =>
-            {
-                error.clone()
-            }
+            Verdict::Nack { error, .. } | Verdict::Reject { error } if key.is_queue() => error.clone(),
             _ => None,
         };
         self.add_answer(&key, receipt, verdict);

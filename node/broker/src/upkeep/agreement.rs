@@ -7,9 +7,8 @@ use futures_util::future::join_all;
 use wiber_protocol::{
     config::in_words,
     ids::{ClusterId, RaftId},
-    job::JOBS_FORMAT,
     membership::Member,
-    rpc::{CONFIGURATION_FRAMES, Request, Response},
+    rpc::{Request, Response},
     status::ConfigurationStatus,
     upkeep::Upkeep,
 };
@@ -28,14 +27,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// A warning is logged only after it has lasted this many periods. Brief differences are normal while a new
 /// `cluster.yaml` is rolled out to one machine after another.
 const PERIODS_BEFORE_WARNING: u32 = 5;
-/// How long after startup a node postpones shortening the retention while some voters run an older release. Those
-/// voters cannot report their `cluster.yaml`, so they might want a longer retention. The delay is limited because the
-/// disks could fill up.
-const UPGRADE_TIME: Duration = Duration::from_hours(1);
 /// The status reports a cluster as new until its replicated clock reaches this time: one day.
 const NEW_CLUSTER_AGE_MS: u64 = 86_400_000;
-/// The first log format that has [`Upkeep::Policy`].
-const POLICY_FORMAT: u32 = 4;
 
 /// Periodically compares the members' `cluster.yaml` files, and logs the differences. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
@@ -93,21 +86,18 @@ impl Replica {
     /// so its previous answer eventually expires.
     async fn ask_for_file(&self, id: RaftId, member: &Member) -> Option<()> {
         let (agreement, link) = (self.agreement(), self.links.get(member)?);
-        let file = if link.connected()?.max_frame_version() < CONFIGURATION_FRAMES {
-            None
-        } else {
-            let last = agreement.last_summary_of(id);
-            let known = last.as_ref().map(|(_, checksum)| *checksum);
-            let asked = link.call(
-                Request::Configuration { known },
-                Some(id),
-                self.timings.comparison,
-            );
-            let Ok(Response::Configuration(changed)) = asked.await else {
-                return None;
-            };
-            Some(changed.map(|file| (file.clone(), file.checksum())).or(last)?)
+        link.connected()?;
+        let last = agreement.last_summary_of(id);
+        let known = last.as_ref().map(|(_, checksum)| *checksum);
+        let asked = link.call(
+            Request::Configuration { known },
+            Some(id),
+            self.timings.comparison,
+        );
+        let Ok(Response::Configuration(changed)) = asked.await else {
+            return None;
         };
+        let file = changed.map(|file| (file.clone(), file.checksum())).or(last)?;
         agreement.record_answer(id, file);
         Some(())
     }
@@ -173,15 +163,13 @@ impl Replica {
         let (policy, limits, max_ended_jobs) = {
             let state = self.state.read();
             let mut policy = state.upkeep.policy;
-            if state.log_format() < POLICY_FORMAT || state.record_count == 0 {
+            if state.record_count == 0 {
                 policy.max_message_bytes = own.policy.max_message_bytes;
             }
             (policy, state.cluster_limits(), state.max_ended_jobs())
         };
         let poll = VoterConfigs {
             sets,
-            own: &own,
-            counts_older: self.started.elapsed() >= UPGRADE_TIME,
             may_be_stale: self.may_have_stale_file(),
         };
         poll.decide(policy, limits, max_ended_jobs)
@@ -189,15 +177,11 @@ impl Replica {
 
     /// Returns whether this node's `cluster.yaml` could be outdated. That is the case if the node is the only voter of
     /// a cluster that was restored or re-formed by force, and the file lacks the new `cluster_id`.
-    ///
-    /// Always false before `POLICY_FORMAT`: older logs do not store the retention settings, so the file must be
-    /// trusted.
     fn may_have_stale_file(&self) -> bool {
         let is_named =
             |id: ClusterId| self.agreement().own_summary().keys.get("cluster_id") == Some(&id.to_string());
         self.agreement().continues_log
             && self.raft.state(|state| state.voters().count() == 1)
-            && self.state.read().log_format() >= POLICY_FORMAT
             && !self.links.cluster_id().is_some_and(is_named)
     }
 
@@ -213,11 +197,9 @@ impl Replica {
         let steps = {
             let state = self.state.read();
             [
-                (state.is_format_2() && state.cluster_limits() != limits).then_some(Upkeep::Limits(limits)),
-                (state.log_format() >= POLICY_FORMAT && state.upkeep.policy != policy)
-                    .then_some(Upkeep::Policy(policy)),
-                (state.log_format() >= JOBS_FORMAT && state.max_ended_jobs() != max_ended_jobs)
-                    .then_some(Upkeep::MaxEndedJobs(max_ended_jobs)),
+                (state.cluster_limits() != limits).then_some(Upkeep::Limits(limits)),
+                (state.upkeep.policy != policy).then_some(Upkeep::Policy(policy)),
+                (state.max_ended_jobs() != max_ended_jobs).then_some(Upkeep::MaxEndedJobs(max_ended_jobs)),
             ]
         };
         let mut is_changed = false;
@@ -227,7 +209,7 @@ impl Replica {
         if is_changed {
             let ended_jobs = self.log_format.ended_jobs();
             let values: Vec<_> = in_words(policy, limits)
-                .chain(ended_jobs.map(|limit| ("limits.max_ended_jobs", limit.max.to_string())))
+                .chain([("limits.max_ended_jobs", ended_jobs.max.to_string())])
                 .map(|(key, value)| format!("{key} {value}"))
                 .collect();
             tracing::info!(target: "node", "set the cluster's retention and limits from the voters' cluster.yaml: {}", values.join(", "));

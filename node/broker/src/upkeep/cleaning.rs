@@ -30,7 +30,7 @@ use crate::{
     write::disk_space::WritePurpose,
 };
 
-pub use self::erasure::{Cancelled, EraseError};
+pub use self::erasure::EraseError;
 pub(crate) use self::{
     copy::CleaningRound,
     plan::{Plan, decide},
@@ -104,7 +104,7 @@ impl SurveyInputs {
             unsealed: (pressure.is_starved).then(|| state.index.unsealed_bytes() / unit.max(1)),
         };
         let has_reason = situation.dead > 0 || unerased.is_some() || pressure.is_high;
-        (state.is_format_2() && state.is_readable() && has_reason).then_some(situation)
+        (state.is_readable() && has_reason).then_some(situation)
     }
 }
 
@@ -173,7 +173,7 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
         let worth_it = |segments: &[(u64, LogUsage)]| {
             let files = replica.disk_space.log.segments();
             let is_worth = |usage| is_worth_emergency_cleaning(replica, pressure, usage);
-            plan::plan_emergency_cleaning(segments, &files, purged_bytes(replica), is_worth)
+            plan::plan_emergency_cleaning(segments, &files, replica.log.log().purged_bytes(), is_worth)
         };
         let segments = survey(replica, scope, |segments| worth_it(segments).is_some()).await?;
         // How long to pause if there is nothing to clean. The longer the scan above took, the longer the pause, so that
@@ -232,47 +232,28 @@ async fn await_fitting_plan(
     }
 }
 
-/// Returns the size of the entries that are deleted from the log but still occupy its oldest file.
-///
-/// Returns 0 before log format 4. Those formats do not trim the log at file boundaries, so the next trim might not free
-/// this space.
-fn purged_bytes(replica: &Replica) -> u64 {
-    if replica.log_format.current() >= 4 {
-        replica.log.log().purged_bytes()
-    } else {
-        0
-    }
-}
-
 /// If a full disk needs space, seals the newest index segment so that it can be cleaned. Returns whether the segment
 /// was sealed.
 async fn seal(replica: &Replica, term: u64, pressure: CleaningPressure) -> Result<bool, Interrupted> {
     let (space, least_bytes) = (&replica.disk_space, replica.disk_space.min_cleaning_gain_bytes());
-    let (format, usage, unsealed_bytes) = {
+    let (usage, unsealed_bytes) = {
         let state = replica.state.read();
-        (state.log_format(), state.usage(), state.index.unsealed_bytes())
+        (state.usage(), state.index.unsealed_bytes())
     };
     let gain = LogUsage {
-        dead_bytes: usage.dead_bytes.min(unsealed_bytes) + purged_bytes(replica),
+        dead_bytes: usage.dead_bytes.min(unsealed_bytes) + replica.log.log().purged_bytes(),
         ..usage
     };
     // If a queue is waiting for disk space (`is_starved`), end the segment even if `gain` is small. `gain` is then an
     // underestimate: it ignores records without a body, and workers mostly write such records.
     let is_needed = pressure.cut.is_some()
-        || (pressure.is_starved && format >= 4)
+        || pressure.is_starved
         || (pressure.is_high && is_worth_emergency_cleaning(replica, pressure, gain));
     if !is_needed || unsealed_bytes.max(space.unsealed_bytes()) < least_bytes {
         return Ok(false);
     }
-    let step = match format {
-        4.. => Upkeep::Seal,
-        // Log format 3 has no `Seal` entry, so end the index segment with `Erase`. This also makes cleaning copy all
-        // live records. Those copies are needed anyway: the newest segment can be freed only after all older ones.
-        3 if space.is_full() || pressure.cut.is_some() => Upkeep::Erase,
-        _ => return Ok(false),
-    };
     space.note_seal();
-    commit(replica, term, step.into()).await.map(|()| true)
+    commit(replica, term, Upkeep::Seal.into()).await.map(|()| true)
 }
 
 /// Waits until the old log files can be deleted. They must stay while the snapshot that replaces them is being written,

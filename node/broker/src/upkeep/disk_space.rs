@@ -118,10 +118,7 @@ fn reserve_for_work(replica: &Replica) -> u64 {
     let (snapshot_bytes, may_get_work) = {
         let state = replica.state.read();
         let may_get_work = !state.consumers.is_empty() || state.delayed.count() > 0;
-        (
-            replica.index.request_snapshot_space(&state),
-            may_get_work && state.log_format() >= 4,
-        )
+        (replica.index.request_snapshot_space(&state), may_get_work)
     };
     // Reserve space for a large snapshot even before the first job arrives, because the disk could be full by then. A
     // small snapshot needs no extra space, because it fits into the log's fixed reserve.
@@ -186,12 +183,9 @@ async fn seal_file_if_full(replica: &Replica, step_bytes: u64) {
     if space.unsealed_bytes() < step_bytes {
         return;
     }
-    if replica.log_format.current() < 4 {
-        // Older log formats have no `Seal` entry, so the index segment cannot be ended early. Just start a new log
-        // file. That alone frees space sooner, because log cleaning deletes only whole files.
-        space.note_seal();
-        space.log.roll();
-    } else if let Leader::Own { term } = replica.leader() {
+    if let Leader::Own { term } = replica.leader()
+        && replica.format_obstacle().is_none()
+    {
         space.note_seal();
         // Propose an entry that ends the current log file. Do not wait for its commit, because this task must keep
         // adjusting the disk reserve. If the entry is lost, a later one ends the file.

@@ -1,10 +1,9 @@
 //! Writes a full checkpoint (`index/full_checkpoint.rs`) whenever the changes since the last one outweigh the state. Runs on
-//! every node, from log format 8 on. So a start loads at most about twice the state, and each change is rewritten about once.
+//! every node. So a start loads at most about twice the state, and each change is rewritten about once.
 
 use std::{sync::Arc, time::Duration};
 
 use wiber_folder::atomic_file::is_disk_full;
-use wiber_protocol::upkeep::HISTORY_FORMAT;
 
 use crate::{platform::runtime, replica::Replica};
 
@@ -25,8 +24,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         let Some(last_index) = replica.index.full_checkpoint_due(state_bytes.max(min_bytes)) else {
             continue;
         };
-        if replica.log_format.current() < HISTORY_FORMAT || !replica.disk_space.has_room_for_file(state_bytes)
-        {
+        if !replica.disk_space.has_room_for_file(state_bytes) {
             continue;
         }
         let index = replica.index.clone();

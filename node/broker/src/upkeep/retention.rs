@@ -6,10 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
-use wiber_protocol::{
-    config::Retention,
-    upkeep::{HISTORY_FORMAT, Upkeep},
-};
+use wiber_protocol::{config::Retention, upkeep::Upkeep};
 use wiber_state::{
     RetentionStep, State,
     mutant::{self, Mutant},
@@ -54,14 +51,11 @@ pub(crate) fn last_index_to_delete<'a>(
     cut
 }
 
-/// Returns up to which log entry the next retention entry deletes, if everything up to `due` must go.
+/// Returns up to which log entry the next retention entry deletes.
 ///
-/// From log format 8 on, an entry deletes one step, so that it changes few topics. And it waits until the spans that were
+/// An entry deletes one step, so that it changes few topics. And it waits until the spans that were
 /// merged without retention are split (`spans.rs`), unless that is impossible for lack of locators.
-fn next_index_to_delete(state: &State, due: u64, can_split: bool) -> Option<u64> {
-    if state.log_format() < HISTORY_FORMAT {
-        return Some(due);
-    }
+fn next_index_to_delete(state: &State, can_split: bool) -> Option<u64> {
     let is_splitting =
         !state.upkeep.policy.has_retention() || can_split && state.topics.has_merged_retained_spans();
     let step = state.upkeep.ages.kept.front().filter(|_| !is_splitting)?;
@@ -146,11 +140,11 @@ pub(crate) async fn run_retention(replica: Arc<Replica>) {
             let state = replica.state.read();
             let steps = state.upkeep.ages.kept.iter();
             let due = last_index_to_delete(retention, steps, state.index.growing_bytes(), clock_ms);
-            due.and_then(|due| Some((due, next_index_to_delete(&state, due, can_split)?)))
+            due.and_then(|due| Some((due, next_index_to_delete(&state, can_split)?)))
         };
         if let Some((due, last_index)) = cut {
             tracing::info!(target: "storage", "retention deletes records up to entry {last_index}");
-            let proposal = replica.log_format.retention_proposal(last_index, clock_ms);
+            let proposal = Upkeep::Expire { last_index }.into();
             let written = replica.raft.write(proposal).await;
             has_more = last_index < due && written.is_ok();
             if let Err(error) = written {

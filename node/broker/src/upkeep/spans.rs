@@ -14,7 +14,7 @@ use wiber_protocol::{
     ids::RaftId,
     membership::Member,
     rpc::{Request, Response},
-    upkeep::{HISTORY_FORMAT, SpanSplit, Upkeep},
+    upkeep::{SpanSplit, Upkeep},
 };
 use wiber_state::{State, Topic, mutant};
 
@@ -45,7 +45,6 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         let may_compact = may_compact(&replica).await;
         while let Leader::Own { term } = replica.leader()
             && replica.log_format.has_applied_own_term(term)
-            && replica.log_format.current() >= HISTORY_FORMAT
             && replica.disk_space.budget(WritePurpose::Expiry) > 0
         {
             let began = Instant::now();
@@ -70,9 +69,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 /// Returns whether this leader has topics to make compact, and no member needs their lists of locations any more. A member
 /// that does not answer is not awaited.
 async fn may_compact(replica: &Replica) -> bool {
-    if !matches!(replica.leader(), Leader::Own { .. })
-        || replica.log_format.current() < HISTORY_FORMAT
-        || replica.state.read().topics.totals().old_topics == 0
+    if !matches!(replica.leader(), Leader::Own { .. }) || replica.state.read().topics.totals().old_topics == 0
     {
         return false;
     }

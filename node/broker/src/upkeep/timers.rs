@@ -31,7 +31,6 @@ use crate::{
     write::{
         BATCH_BYTES, Stamper,
         disk_space::{RECORD_OVERHEAD_BYTES, WritePurpose},
-        purpose,
     },
 };
 
@@ -204,7 +203,7 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
     };
     // Write a tick (an entry that advances the replicated clock) when deduplication ids expire, so that they are
     // dropped gradually. Otherwise the first publish after an idle period would have to drop all expired ids at once.
-    let forgets_ids = state.is_format_2() && state.ids.window.due_ms().is_some_and(|ms| ms <= clock_ms);
+    let forgets_ids = state.ids.window.due_ms().is_some_and(|ms| ms <= clock_ms);
     let frees_jobs = is_full
         && state.can_free_jobs(clock_ms)
         && !state.can_free_jobs(state.clock_ms)
@@ -217,9 +216,7 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
     {
         // On a full disk, a record that is already due is waiting for space, not for time. So it is no reason to write
         // an entry that only advances the clock.
-        Some((DueTime::ClockMs(ms), ..)) if is_full => purpose::purpose_of_releases(&state)
-            .and(Some(ms))
-            .filter(|ms| *ms > state.clock_ms),
+        Some((DueTime::ClockMs(ms), ..)) if is_full => Some(ms).filter(|ms| *ms > state.clock_ms),
         Some((DueTime::ClockMs(ms), ..)) => Some(ms),
         _ => None,
     };
@@ -266,10 +263,7 @@ fn due_records_that_fit(replica: &Replica, clock_ms: u64, cluster_us: Option<i64
     if all.is_empty() || !space.is_full() {
         return all;
     }
-    let Some(purpose) = purpose::purpose_of_releases(&replica.state.read()) else {
-        return Vec::new();
-    };
-    let fitting = within(space.budget(purpose));
+    let fitting = within(space.budget(WritePurpose::Storing));
     if fitting.is_empty() {
         space.note_starved();
     }

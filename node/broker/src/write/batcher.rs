@@ -9,7 +9,10 @@ use tokio::{
     sync::{Semaphore, mpsc, watch},
     time::{Instant, timeout_at},
 };
-use wiber_protocol::entry::EntryKind;
+use wiber_protocol::{
+    entry::EntryKind,
+    upkeep::{NEWEST_LOG_FORMAT, OLDEST_SERVED_FORMAT},
+};
 use wiber_storage::{Log, UNFLUSHED_BYTES};
 
 use super::{PendingBatch, PublishResult, Submission};
@@ -21,7 +24,7 @@ use crate::{
         advances::AdvanceRequests,
         disk_space::{DiskSpace, RECORD_OVERHEAD_BYTES},
         joins::{self, PendingChanges},
-        log_format::{LogFormat, NewTopics},
+        log_format::LogFormat,
         marker_waits::MarkerWaits,
         memory::Memory,
         purpose,
@@ -131,7 +134,7 @@ impl Batcher {
             marker_waits: MarkerWaits::default(),
         };
         let slots = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT));
-        let (mut new_topics, mut results) = (NewTopics::default(), LargeResultTimers::default());
+        let mut results = LargeResultTimers::default();
         let mut pending_changes = PendingChanges::default();
         let mut term_with_lease: Option<u64> = None;
         // A submission that was left out of the last batch, because its term was different. It begins the next batch.
@@ -181,7 +184,7 @@ impl Batcher {
                 self.await_lease(term, &batch).await;
                 term_with_lease = Some(term);
             }
-            let Some(mut batch) = self.fit(term, batch, &mut new_topics, &mut pending_changes).await else {
+            let Some(mut batch) = self.fit(term, batch, &mut pending_changes).await else {
                 continue;
             };
             let changes = pending_changes.add(&batch.records);
@@ -233,12 +236,27 @@ impl Batcher {
         &self,
         term: u64,
         batch: PendingBatch,
-        new_topics: &mut NewTopics,
         pending: &mut PendingChanges,
     ) -> Option<PendingBatch> {
+        let batch = self.fit_format(term, batch).await?;
         let batch = self.fit_memory(term, batch).await?;
-        let batch = self.fit_format(term, batch, new_topics).await?;
         self.fill_joins(term, batch, pending).await
+    }
+
+    /// Refuses the records that the log's format cannot store. A new leader may first have to apply a switch.
+    async fn fit_format(&self, term: u64, batch: PendingBatch) -> Option<PendingBatch> {
+        let is_known =
+            self.log_format.current() >= NEWEST_LOG_FORMAT || self.await_own_term(term, &batch).await;
+        let format = self.log_format.current();
+        if !is_known || format < OLDEST_SERVED_FORMAT {
+            batch.finish(&PublishResult::NotLeader);
+            return None;
+        }
+        batch.refuse_above_format(format)
+    }
+
+    pub(super) fn is_still_proposable(&self, term: u64, batch: &PendingBatch) -> bool {
+        self.raft.is_latest_term(term) && !batch.is_abandoned()
     }
 
     /// Fills in the options that records of `batch` keep. If no record is left, answers the submitters and returns `None`.

@@ -6,10 +6,7 @@
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use wiber_protocol::{
-    revocation::REVOCATIONS_FORMAT,
-    rpc::{ForwardReply, ForwardRequest, Request, Response},
-};
+use wiber_protocol::rpc::{ForwardReply, ForwardRequest, Request, Response};
 
 use super::{FORWARDS_IN_FLIGHT, Forward, PendingBatch, PublishResult, Submission};
 use crate::{
@@ -106,19 +103,9 @@ impl Forwarder {
                 continue;
             };
             let format = self.log_format.current();
-            let readable = connected.max_format().format.max(format);
+            let readable = connected.hello.max_format.format.max(format);
             let Some(mut batch) = batch.refuse_above_format(readable) else {
                 continue;
-            };
-            // Encode in at least `REVOCATIONS_FORMAT` if the leader can read it, because older formats omit the
-            // records' senders.
-            //
-            // The cluster could already use that format without this node knowing yet. If it does not, no harm is done:
-            // the leader re-encodes the records.
-            let format = if readable >= REVOCATIONS_FORMAT {
-                format.max(REVOCATIONS_FORMAT)
-            } else {
-                format
             };
             let forward = ForwardRequest {
                 term,

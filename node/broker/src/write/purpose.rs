@@ -96,7 +96,8 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
         Command::Revoke(_) => Some(Consuming),
         Command::Update(ChatUpdate::Senders { .. }) => Some(Erasing),
         Command::Mark(_) | Command::Update(_) => None,
-        Command::Release => purpose_of_releases(state),
+        // A delayed message that becomes due is stored as a copy, which replaces the original.
+        Command::Release => Some(Storing),
         Command::DeadLetter { topic, .. } => in_queue(topic, Storing),
         Command::Work(op) => purpose_of_group_change(state, topic, &op.action),
         Command::Group(op) => match op.action {
@@ -146,15 +147,6 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
     }
 }
 
-/// Decides whether a delayed message that becomes due may use the reserved disk space. Delivering the message stores a
-/// copy of it.
-///
-/// From log format 4 on this is allowed, because the copy replaces the original. In older formats it is not (`None`),
-/// because the original's space could be freed only by copying the whole log.
-pub(crate) fn purpose_of_releases(state: &State) -> Option<WritePurpose> {
-    (state.log_format() >= 4).then_some(Storing)
-}
-
 /// Returns the purpose of a change to a group of `topic`.
 pub(crate) fn purpose_of_group_change(
     state: &State,
@@ -168,9 +160,7 @@ pub(crate) fn purpose_of_group_change(
         WorkAction::Leave { .. } => return Some(Expiry),
         // Declaring a new queue may use the reserved disk space. A job that adds follow-up jobs can finish only after
         // its worker has declared their queues.
-        WorkAction::Declare(_) | WorkAction::DeclareBy(..) if !is_queue => {
-            return (state.log_format() >= 4).then_some(Storing);
-        }
+        WorkAction::Declare(_) | WorkAction::DeclareBy(..) if !is_queue => return Some(Storing),
         WorkAction::Answer { verdict, .. } => match verdict {
             Verdict::Ack | Verdict::Reject { .. } | Verdict::Extend | Verdict::Unsent => Consuming,
             Verdict::Nack { .. } | Verdict::Defer { .. } => Retrying,

@@ -8,7 +8,6 @@ use wiber_protocol::{
     entry::{Entry, EntryKind},
     ids::{GroupId, LogId},
     record::Batch,
-    restore::RESTORE_FORMAT,
     upkeep::Upkeep,
 };
 use wiber_state::Snapshot;
@@ -82,16 +81,14 @@ impl Gap {
     }
 
     /// Returns the log entry that tells the restored cluster how much time has passed since the backup's clock stopped.
-    /// Returns `None` if the log's format is older than `RESTORE_FORMAT`, which introduced that entry.
+    /// Returns `None` if the log's format lacks that entry.
     pub(super) fn entry(&self) -> Option<Entry> {
-        let last = self.last.filter(|_| self.format >= RESTORE_FORMAT)?;
-        let (log_id, payload) = (
-            LogId {
-                index: last.index + 1,
-                ..last
-            },
-            Upkeep::Gap(self.until_now_ms()).encode(),
-        );
+        let payload = Upkeep::Gap(self.until_now_ms()).encode();
+        let last = self.last.filter(|_| Upkeep::can_store_gap(self.format))?;
+        let log_id = LogId {
+            index: last.index + 1,
+            ..last
+        };
         Some(Entry::encode(
             GroupId(0),
             log_id,

@@ -6,13 +6,12 @@ use futures_util::future::{join_all, try_join_all};
 use rustix::process::Signal;
 use serde_json::json;
 use wiber_client::{
-    Client, JobFailure, JobFilter, JobStatus, JobValue, NewJob, OnDuplicate, Publish, QueueChanges, Refusal,
+    Client, JobFailure, JobFilter, JobStatus, JobValue, NewJob, OnDuplicate, Publish, QueueChanges,
     ResultError,
 };
 
 use crate::{
     cluster::{Cluster, TIMEOUT},
-    jobs::cluster_in_format,
     library::client,
 };
 
@@ -219,48 +218,6 @@ async fn a_wait_leaves_a_node_that_is_frozen_or_cut_off() -> Checked {
         echoed?;
         assert_eq!(result?, "x");
     }
-    Ok(())
-}
-
-#[tokio::test]
-async fn an_older_format_does_plain_jobs_and_names_the_switch_for_the_rest() -> Checked {
-    let cluster = cluster_in_format("4");
-    let client = client(&cluster);
-    let job = |id: &'static str| NewJob::new(id).id(id).name("n");
-    client.enqueue("q", job("gone")).await?;
-    client.delete_topic("q").await?;
-    let first = client.enqueue("q", job("a")).await?;
-    let many = client.enqueue_many("q", [job("b"), job("a"), job("b")]).await?;
-    assert_eq!([0, 1, 2].map(|at| many[at].duplicate()), [false, true, true]);
-    assert_eq!(many[0].cancel().await?.count, 1);
-    assert_eq!(many[0].result(TIMEOUT).await, Err(ResultError::Cancelled));
-    for (id, error) in [("b", ResultError::Cancelled), ("typo", ResultError::NoSuchJob)] {
-        assert_eq!(client.job("q", id).result(TIMEOUT).await, Err(error));
-    }
-    echo(&client, 1).await?;
-    assert_eq!(first.result(TIMEOUT).await?, "a");
-
-    let refused = client
-        .enqueue("q", job("c").priority(1))
-        .await
-        .expect_err("an older format");
-    assert_eq!(refused.refusal(), Some(Refusal::OlderFormat));
-    assert!(
-        first
-            .get()
-            .await
-            .expect_err("an older format")
-            .to_string()
-            .contains("wiber switch-format")
-    );
-
-    let open = client.enqueue("q", job("open")).await?;
-    cluster.ok("switch-format");
-    client.enqueue("q", job("c").priority(1)).await?;
-    assert!(client.enqueue("q", job("open")).await?.duplicate());
-    echo(&client, 2).await?;
-    assert_eq!(open.result(TIMEOUT).await?, "open");
-    assert_eq!(first.result(TIMEOUT).await?, "a");
     Ok(())
 }
 

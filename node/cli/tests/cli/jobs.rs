@@ -6,13 +6,6 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Process, TIMEOUT, numbered_lines, wait_for};
 
-pub(crate) fn cluster_in_format(format: &str) -> Cluster {
-    let mut cluster = Cluster::configure(1);
-    cluster.start_node_with(0, &["--first-log-format", format]);
-    cluster.wait_for_leader();
-    cluster
-}
-
 pub(crate) fn json_output(cluster: &Cluster, line: &str) -> Value {
     serde_json::from_str(&cluster.ok(&format!("{line} --json"))).expect("JSON")
 }
@@ -249,36 +242,21 @@ fn lines_are_added_in_order_up_to_the_first_bad_one() {
 }
 
 #[test]
-fn a_result_that_is_too_large_leaves_its_job_done_in_any_format() {
-    for format in ["4", "6"] {
-        let cluster = cluster_in_format(format);
-        let _worker = worker(&cluster, "", "echo >> runs; head -c $(cat) /dev/zero");
-        for bytes in [1_500_000, 2 << 20, 9 << 20] {
-            expect_exit(
-                &cluster,
-                &format!("jobs add q {bytes} --wait --timeout 1m"),
-                1,
-                "done without its result",
-            );
-        }
-        expect_exit(&cluster, "pub q 2097152 --wait-result --timeout 1m", 1, "done");
-        assert_eq!(cluster.ok("pub q 2 --wait-result --timeout 1m"), "\0\0");
-        assert_eq!(json_output(&cluster, "groups jobs q")["counts"]["done"], 5);
-        assert_eq!(fs::read(cluster.path("runs")).unwrap().len(), 5);
+fn a_result_that_is_too_large_leaves_its_job_done() {
+    let cluster = Cluster::start(1);
+    let _worker = worker(&cluster, "", "echo >> runs; head -c $(cat) /dev/zero");
+    for bytes in [1_500_000, 2 << 20, 9 << 20] {
+        expect_exit(
+            &cluster,
+            &format!("jobs add q {bytes} --wait --timeout 1m"),
+            1,
+            "done without its result",
+        );
     }
-}
-
-#[test]
-fn an_older_format_runs_named_jobs_and_a_worker_goes_on_through_the_switch() {
-    let cluster = cluster_in_format("4");
-    let _worker = worker(&cluster, "", "printf %s $WIBER_JOB_NAME");
-    assert_eq!(cluster.ok("jobs add q x --name old --wait --timeout 1m"), "old");
-    expect_exit(&cluster, "jobs add q x --unique u", 1, "wiber switch-format");
-    assert!(cluster.ok("switch-format").contains("from log format 4"));
-    assert_eq!(
-        cluster.ok("jobs add q x --name new --unique u --wait --timeout 1m"),
-        "new"
-    );
+    expect_exit(&cluster, "pub q 2097152 --wait-result --timeout 1m", 1, "done");
+    assert_eq!(cluster.ok("pub q 2 --wait-result --timeout 1m"), "\0\0");
+    assert_eq!(json_output(&cluster, "groups jobs q")["counts"]["done"], 5);
+    assert_eq!(fs::read(cluster.path("runs")).unwrap().len(), 5);
 }
 
 #[test]

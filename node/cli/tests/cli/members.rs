@@ -98,17 +98,3 @@ fn without_a_majority_the_command_says_which_nodes_do_not_answer() {
         "{text}"
     );
 }
-
-#[test]
-fn the_log_format_is_switched_once_every_member_reads_it() {
-    let mut cluster = Cluster::configure(1);
-    cluster.start_node_with(0, &["--first-log-format", "1"]);
-    cluster.wait_for_leader();
-    cluster.stdout_of(&["pub", "t", "x"]);
-    assert!(cluster.stdout_of(&["status"]).contains("wiber switch-format"));
-    let switch = || cluster.stdout_of(&["switch-format"]);
-    let newest = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
-    assert_eq!(switch(), format!("switched from log format 1 to {newest}\n"));
-    assert_eq!(switch(), format!("the cluster has log format {newest} already\n"));
-    assert!(!cluster.stdout_of(&["status"]).contains("wiber switch-format"));
-}

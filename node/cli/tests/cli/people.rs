@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::timeout;
-use wiber_client::{DirectMessage, NewsFeed, Publish};
-use wiber_protocol::chat::people::NewsPage;
+use wiber_client::{Client, DirectMessage, Publish, calls::NewsCursor};
+use wiber_protocol::chat::calls::Changes;
 
 use crate::{
     backup::restore,
@@ -15,13 +15,13 @@ use crate::{
     library::{client, with_timeout},
 };
 
-/// Reads pages from `feed` and merges them, until `is_enough` returns true for the merged page.
-async fn gather(feed: &mut NewsFeed, is_enough: impl Fn(&NewsPage) -> bool) -> NewsPage {
-    let mut all = NewsPage::default();
+/// Reads the news after `cursor` and merges the pages, until `is_enough` returns true for the merged page.
+async fn gather(client: &Client, cursor: &mut NewsCursor, is_enough: impl Fn(&Changes) -> bool) -> Changes {
+    let mut all = Changes::default();
     let reading = async {
         while !is_enough(&all) {
             // Ignore errors, because an election can outlast one call.
-            if let Ok(page) = feed.next().await {
+            if let Ok(page) = client.next_changes(cursor, || false).await {
                 assert!(!page.lost);
                 all.news.extend(page.news);
                 all.removals.extend(page.removals);
@@ -36,8 +36,8 @@ async fn gather(feed: &mut NewsFeed, is_enough: impl Fn(&NewsPage) -> bool) -> N
 async fn news_removals_and_relayed_texts_go_on_without_their_node() {
     let mut cluster = Cluster::start(3);
     let (gateway, backend) = (client(&cluster), client(&cluster));
-    let mut feed = gateway.follow_news();
-    feed.next().await.unwrap();
+    let mut cursor = NewsCursor::default();
+    gateway.next_changes(&mut cursor, || false).await.unwrap();
     backend
         .send_direct(&DirectMessage::new("a b", "bob", "hi").unwrap())
         .await
@@ -47,11 +47,11 @@ async fn news_removals_and_relayed_texts_go_on_without_their_node() {
     let at_ms = backend.remove_user("a b").await.unwrap();
     assert_eq!(backend.erase_conversations("a b").await, Ok(1));
 
-    let all = gather(&mut feed, |all| all.news.len() >= 3).await;
+    let all = gather(&gateway, &mut cursor, |all| all.news.len() >= 3).await;
     let told = all
         .news
         .iter()
-        .map(|news| format!("{:?} {} {:?}", news.kind, news.offset, news.user));
+        .map(|(news, _)| format!("{:?} {} {:?}", news.kind, news.offset, news.user));
     assert_eq!(
         told.collect::<Vec<_>>(),
         [
@@ -93,32 +93,33 @@ async fn a_thousand_markers_take_a_few_commits_and_a_wrong_one_fails_alone() {
             .map(async |topic| client.send(&Publish::new(topic, "hi")).await.unwrap()),
     )
     .await;
-    let mut feed = client.follow_news();
-    let before = feed.next().await.unwrap().next.log_index;
+    let mut cursor = NewsCursor::default();
+    let before = client
+        .next_changes(&mut cursor, || false)
+        .await
+        .unwrap()
+        .next
+        .log_index;
     let all = ["dm:not:his", "dm:0:bob"]
         .into_iter()
         .chain(topics.iter().map(String::as_str));
     let marked = join_all(all.map(|topic| client.mark_read(topic, "bob", 7))).await;
     assert!(marked[0].is_err() && marked[1..].iter().all(|read| *read == Ok(1)));
     assert_eq!(
-        gather(&mut feed, |all| all.news.len() >= 1_000).await.news.len(),
+        gather(client, &mut cursor, |all| all.news.len() >= 1_000)
+            .await
+            .news
+            .len(),
         1_000
     );
-    let commits = client.follow_news().next().await.unwrap().next.log_index - before;
+    let commits = cursor.place().unwrap().1 - before;
     assert!(commits < 20, "{commits} commits");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn erasing_leaves_no_text_and_no_marker_and_a_removal_outlasts_cleaning_and_a_restart() {
-    for format in ["6", "7"] {
-        Box::pin(check_erasing(format)).await;
-    }
-}
-
-async fn check_erasing(format: &str) {
     let mut cluster = Cluster::configure(1);
     cluster.append_config("limits: { max_tracked_records: 20 }\n");
-    cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", format);
     cluster.start();
     for line in [
         "dm send ada bob SECRET",
@@ -142,8 +143,6 @@ async fn check_erasing(format: &str) {
     for text in ["SECRET", "0 dm:ada:bob", "1 dm:ada:bob"] {
         assert_eq!(files_with(&cluster, text), "", "{text}");
     }
-    // Only format 6 has keys for markers.
-    assert_eq!(files_with(&cluster, "0 dm:bob:zoe").is_empty(), format == "7");
     cluster.kill_all();
     cluster.start_node(0);
     cluster.ok("status --wait 1m");

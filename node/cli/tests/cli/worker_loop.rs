@@ -11,7 +11,7 @@ use wiber_client::{JobError, JobResults, Publish, RecordDetails};
 
 use crate::{
     cluster::{Cluster, TIMEOUT, wait_for},
-    jobs::{cluster_in_format, json_output},
+    jobs::json_output,
     library::client,
 };
 
@@ -146,33 +146,31 @@ fn an_attempt_names_the_process_and_the_type_of_its_error() {
 
 #[test]
 fn a_message_that_is_refused_for_good_does_not_run_its_job_again() {
-    for format in ["4", "6"] {
-        let cluster = cluster_in_format(format);
-        cluster.ok("queues set q --backoff 0");
-        cluster.ok("pub out x --id taken");
-        let (starts, started) = mpsc::sync_channel(99);
-        let _worker = worker(&cluster, move |job| {
-            starts.send(())?;
-            let message = Publish::new("out", "x");
-            let messages = match &*job.text {
-                "key" => vec![message.key("k".repeat(300))],
-                "header" => vec![message.header("a b", "")],
-                "topic" => vec![Publish::new("a b", "")],
-                "many" => vec![message; 1_001],
-                "duplicate" => vec![Publish::new("out", "1"), message.id("taken")],
-                _ => vec![message.body("y").id("taken"), Publish::new("out", "1")],
-            };
-            Ok(messages.into())
-        });
-        for job in ["key", "header", "topic", "many", "duplicate", "conflict"] {
-            cluster.ok(&format!("pub q {job}"));
-            cluster.ok(&format!("jobs add q {job}"));
-        }
-        await_count(&cluster, "dead", 8);
-        await_count(&cluster, "done", 4);
-        assert_eq!(
-            (started.try_iter().count(), &*cluster.ok("history out -f %s")),
-            (12, "x1111")
-        );
+    let cluster = Cluster::start(1);
+    cluster.ok("queues set q --backoff 0");
+    cluster.ok("pub out x --id taken");
+    let (starts, started) = mpsc::sync_channel(99);
+    let _worker = worker(&cluster, move |job| {
+        starts.send(())?;
+        let message = Publish::new("out", "x");
+        let messages = match &*job.text {
+            "key" => vec![message.key("k".repeat(300))],
+            "header" => vec![message.header("a b", "")],
+            "topic" => vec![Publish::new("a b", "")],
+            "many" => vec![message; 1_001],
+            "duplicate" => vec![Publish::new("out", "1"), message.id("taken")],
+            _ => vec![message.body("y").id("taken"), Publish::new("out", "1")],
+        };
+        Ok(messages.into())
+    });
+    for job in ["key", "header", "topic", "many", "duplicate", "conflict"] {
+        cluster.ok(&format!("pub q {job}"));
+        cluster.ok(&format!("jobs add q {job}"));
     }
+    await_count(&cluster, "dead", 8);
+    await_count(&cluster, "done", 4);
+    assert_eq!(
+        (started.try_iter().count(), &*cluster.ok("history out -f %s")),
+        (12, "x1111")
+    );
 }

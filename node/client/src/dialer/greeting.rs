@@ -1,4 +1,4 @@
-//! Connects to a node and asks for its cluster id, before any other command. A connection that will send writes also
+//! Connects to a node and asks for its cluster id and its log format, before any other command. A connection that will send writes also
 //! gets a name. The client can later use that name to revoke the connection, so that no late write from it takes
 //! effect.
 
@@ -8,8 +8,9 @@ use tokio::{
 };
 use wiber_protocol::{
     config::NodeSpec,
-    line::{ConnectionCommand, NodesLine, Reply, WorkReply},
+    line::{ConnectionCommand, JobReply, NodesLine, Reply, WorkReply},
     revocation::ConnectionName,
+    upkeep::OLDEST_SERVED_FORMAT,
 };
 
 use crate::{ClientOptions, Connecting, Incoming, Outgoing, connection_error::ConnectionError, outside};
@@ -48,14 +49,14 @@ pub(super) async fn greet(
     greeted.unwrap_or(Err(OpenError::Failed(ConnectionError::NoAnswer(limit))))
 }
 
-/// Sends `NODES` and the connection's name, and reads the answers. The read buffer is discarded afterwards. That loses
+/// Sends `NODES`, `FORMAT` and the connection's name, and reads the answers. The read buffer is discarded afterwards. That loses
 /// no bytes, because the node sends nothing more until the next command.
 async fn exchange_greeting(
     mut incoming: Incoming,
     mut outgoing: Outgoing,
     mut name: Option<ConnectionName>,
 ) -> Result<GreetedConnection, OpenError> {
-    let mut commands = b"NODES\n".to_vec();
+    let mut commands = b"NODES\nFORMAT\n".to_vec();
     if let Some(name) = name {
         ConnectionCommand::Name(name).write(&mut commands);
     }
@@ -74,6 +75,10 @@ async fn exchange_greeting(
         }
         None => return Err(OpenError::Failed(ConnectionError::from_answer(&line))),
     };
+    let line = next_line(&mut incoming, &mut received)
+        .await
+        .map_err(OpenError::Failed)?;
+    check_format(line)?;
     if name.is_some() {
         let line = next_line(&mut incoming, &mut received)
             .await
@@ -90,6 +95,19 @@ async fn exchange_greeting(
         nodes,
         name,
     })
+}
+
+/// Judges the answer to `FORMAT`. An older node lacks commands, and would read their bodies as further commands.
+fn check_format(line: String) -> Result<(), OpenError> {
+    let format = match JobReply::parse(&line) {
+        Some(JobReply::Format(OLDEST_SERVED_FORMAT..)) => return Ok(()),
+        Some(JobReply::Format(format)) => format.to_string(),
+        _ if line == "ERR unknown" => "4 or older".to_owned(),
+        _ => return Err(OpenError::Unavailable(line)),
+    };
+    Err(OpenError::Failed(ConnectionError::Refused(format!(
+        "the cluster has log format {format}, but this program needs format {OLDEST_SERVED_FORMAT}: upgrade the nodes"
+    ))))
 }
 
 /// Reads until `received` contains a complete line. Then removes that line and returns it.

@@ -56,7 +56,7 @@ impl HoldState {
     }
 
     /// Queues `HOLD` and the first confirmation that jobs have arrived. Both are sent after the command that joins the
-    /// group. An older node refuses both, which is harmless.
+    /// group.
     pub(super) fn queue_hold(&self, wire: &mut Wire) -> Result<(), ConnectionError> {
         wire.queue_with(|line| JobsCommand::Hold(self.group.clone(), self.longest_ms).write(line))?;
         self.queue_confirmation(wire)

@@ -2,7 +2,6 @@
 //! (`docs/reference/jobs.md`).
 
 mod enqueue;
-mod older;
 mod overview;
 mod requests;
 mod steps;
@@ -12,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bytes::Bytes;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use wiber_protocol::{
     job::{JobRecord, JobRef, JobStatus, Steered, Steering, WorkerInfo},
     job_op::serial_at,
@@ -42,8 +41,6 @@ pub struct JobHandle {
     client: Client,
     queue: String,
     job: JobRef,
-    /// The job's offset, which identifies the job in log formats below 5.
-    offset: Option<u64>,
     duplicate: bool,
     is_ahead: bool,
     deadline: Duration,
@@ -59,7 +56,6 @@ impl Client {
                 id: id.to_owned(),
                 serial: None,
             },
-            offset: None,
             duplicate: false,
             is_ahead: false,
             deadline: DEFAULT_ACK_DEADLINE,
@@ -69,7 +65,6 @@ impl Client {
     /// Returns a handle for a job that was stored by a batch, or by a call to [`crate::Group::finish`].
     pub fn job_of(&self, queue: &str, stored: &Published) -> JobHandle {
         let handle = JobHandle {
-            offset: stored.offset,
             duplicate: stored.duplicate,
             ..self.job(queue, &stored.id)
         };
@@ -135,8 +130,7 @@ impl JobHandle {
         Self { deadline, ..self }
     }
 
-    /// Returns the job's details with a strong read, or `None` if the cluster does not know the job. Needs log format
-    /// 5.
+    /// Returns the job's details with a strong read, or `None` if the cluster does not know the job.
     pub async fn get(&self) -> Result<Option<JobRecord>, WorkError> {
         let (queue, job) = (self.queue.clone(), self.job.clone());
         self.read(&JobRequest::Get { queue, job }).await
@@ -159,7 +153,7 @@ impl JobHandle {
         self.read(&JobRequest::Outline { queue, job }).await
     }
 
-    /// Runs a delayed or retrying job now, or runs a dead job again. Needs log format 5.
+    /// Runs a delayed or retrying job now, or runs a dead job again.
     ///
     /// The client does not resend the request if a node may already have executed it. The job could have run and failed
     /// again meanwhile, and a second request would then give it yet another attempt.
@@ -169,20 +163,12 @@ impl JobHandle {
 
     /// Cancels the job. If the job has already ended, the returned `count` is 0. If the job is unknown, the returned
     /// `state` is `None`.
-    ///
-    /// Before log format 5, this works only in two cases: the job is delayed, or this handle came from enqueuing the
-    /// job.
     pub async fn cancel(&self) -> Result<Steered, WorkError> {
-        match self.steer(Steering::Cancel).await {
-            Err(refusal) if refusal.needs_upgrade() => {
-                Box::pin(self.cancel_in_older_format()).await?.ok_or(refusal)
-            }
-            answered => answered,
-        }
+        self.steer(Steering::Cancel).await
     }
 
     /// Like [`Self::cancel`], and also asks the worker to kill the handler's process. This applies to Python workers
-    /// that run handlers in processes. Can be called for a job that is already cancelled. Needs log format 6.
+    /// that run handlers in processes. Can be called for a job that is already cancelled.
     pub async fn kill(&self) -> Result<Steered, WorkError> {
         let (queue, job) = (self.queue.clone(), self.job.clone());
         let request = JobRequest::Kill { queue, job };
@@ -208,13 +194,9 @@ impl JobHandle {
     /// A node notifies the client when the job ends, and a failover only delays that notification. Up to 65,536 waits
     /// of a client share one connection.
     pub async fn wait(&self, time: Duration) -> Result<JobRecord, ResultError> {
-        let began = Instant::now();
         match timeout(time, self.client.waits.wait(self, WantedDetails::Record)).await {
             Ok(Ok(Some(record))) => Ok(*record),
             Ok(Ok(None) | Err(WorkError::NoSuchGroup)) => Err(ResultError::NoSuchJob),
-            Ok(Err(refusal)) if refusal.needs_upgrade() => {
-                Box::pin(self.wait_in_older_format(time.saturating_sub(began.elapsed()))).await
-            }
             Ok(Err(refusal)) => Err(ResultError::Rejected(refusal.to_string())),
             Err(_) => Box::pin(self.read_after_timeout()).await,
         }
@@ -227,7 +209,6 @@ impl JobHandle {
 
     /// Waits for the job's end without a timeout, and returns `None` for an unknown job. Unlike in [`Self::wait`], the
     /// returned details have only the id, the serial and the state, so that many concurrent waits use little memory.
-    /// Needs log format 5.
     pub async fn ended(&self) -> Result<Option<JobRecord>, WorkError> {
         let record = self.client.waits.wait(self, WantedDetails::State).await?;
         Ok(record.map(|record| *record))

@@ -124,8 +124,8 @@ impl Lease {
         Ok(())
     }
 
-    /// Runs `work`, and keeps extending the record's deadline until `work` ends, even if the job is cancelled. From log
-    /// format 6 on, a cancelled job therefore still locks its key and its unique name while `work` runs.
+    /// Runs `work`, and keeps extending the record's deadline until `work` ends, even if the job is cancelled. A
+    /// cancelled job therefore still locks its key and its unique name while `work` runs.
     pub async fn during<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         loop {

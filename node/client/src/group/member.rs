@@ -303,8 +303,8 @@ impl MemberTask {
         self.check_origin(&mut wire, &spec.id).await?;
         if let Some(worker) = &self.worker {
             wire.queue_with(|line| JobRequest::Worker((**worker).clone()).write(line))?;
-            // Ignore the reply to the worker's name. An older node refuses the name, which is harmless. If the name was
-            // refused for any other reason, the join below fails for the same reason.
+            // Ignore the reply to the worker's name. If the name was refused,
+            // the join below fails for the same reason.
             wire.next().await?;
         }
         let mut drain = Some(self.drain.clone());

@@ -1,6 +1,4 @@
 //! Job queues: set up a group, take its records, and answer each by its receipt (`docs/jobs/work.md`).
-//!
-//! All of this needs log format 3. An older cluster switches at the first request, once every node is upgraded.
 
 mod error;
 mod jobs;
@@ -34,7 +32,7 @@ use crate::{
     Client, DEFAULT_ACK_DEADLINE, Publish, Published,
     attempts::{Idempotency, Outcome},
     batch::append_messages,
-    link::{Answer, FormatRequirement},
+    link::Answer,
 };
 
 /// A consumer group of a topic; made by [`Client::group`]. Clones are cheap.
@@ -145,7 +143,7 @@ impl Group {
     }
 
     /// Postpones the job by `delay`, without using up an attempt. With [`DeferScope::Group`], no other job of the group
-    /// starts during the delay. Needs log format 4.
+    /// starts during the delay.
     pub async fn defer(&self, receipt: &str, delay: Duration, scope: DeferScope) -> Result<(), WorkError> {
         let delay_ms = duration_to_ms(delay);
         self.end_delivery(receipt, Verdict::Defer { delay_ms, scope }, LastAnswer::Deferred)
@@ -193,23 +191,12 @@ impl Group {
             receipt: receipt.to_owned(),
             count: messages.len(),
         })?;
-        let mut parts = BatchParts::new(&self.client, messages, self.deadline);
+        let parts = BatchParts::new(&self.client, messages, self.deadline);
         loop {
-            match self
-                .send_finish(line.clone(), parts.format_requirement(), receipt, &parts.messages)
-                .await
-            {
+            match self.send_finish(line.clone(), receipt, parts.messages).await {
                 Err(WorkError::Message(refused)) => Box::pin(parts.fix_refusal_cause(refused))
                     .await
                     .map_err(WorkError::from_failed_remedy)?,
-                Err(refusal)
-                    if refusal.needs_upgrade()
-                        && parts.format_requirement() == FormatRequirement::Preferred =>
-                {
-                    Box::pin(parts.make_plain())
-                        .await
-                        .map_err(|error| WorkError::from_failed_remedy(error.into()))?;
-                }
                 answered => return answered,
             }
         }
@@ -220,7 +207,6 @@ impl Group {
     async fn send_finish(
         &self,
         head: Vec<u8>,
-        verbs: FormatRequirement,
         receipt: &str,
         messages: &[Publish],
     ) -> Result<Vec<Published>, WorkError> {
@@ -261,7 +247,7 @@ impl Group {
         // `if_own` is `None`, because the client cannot make up the result: only the cluster knows the offsets of the
         // stored messages. If an unanswered attempt took effect, the retry gets those offsets. Once the duplicate
         // window has passed, it gets the error `Unknown` instead.
-        self.send_answer(&command, verbs, receipt, LastAnswer::Acked, None, judge)
+        self.send_answer(&command, receipt, LastAnswer::Acked, None, judge)
             .await
     }
 
@@ -277,17 +263,10 @@ impl Group {
             receipt: receipt.to_owned(),
             verdict,
         })?);
-        self.send_verdict(&command, FormatRequirement::Unused, receipt, own)
-            .await
+        self.send_verdict(&command, receipt, own).await
     }
 
-    async fn send_verdict(
-        &self,
-        command: &Bytes,
-        verbs: FormatRequirement,
-        receipt: &str,
-        own: LastAnswer,
-    ) -> Result<(), WorkError> {
+    async fn send_verdict(&self, command: &Bytes, receipt: &str, own: LastAnswer) -> Result<(), WorkError> {
         let judge = |answer: &Answer, may_be_done| {
             if answer.reply.starts_with("OK ") {
                 Outcome::Done(Ok(()))
@@ -295,8 +274,7 @@ impl Group {
                 self.judge_refusal(&answer.reply, may_be_done)
             }
         };
-        self.send_answer(command, verbs, receipt, own, Some(()), judge)
-            .await
+        self.send_answer(command, receipt, own, Some(()), judge).await
     }
 
     /// Sends a job's answer, with retries. `own` is the kind of this answer, such as `Acked`.
@@ -307,7 +285,6 @@ impl Group {
     async fn send_answer<T>(
         &self,
         command: &Bytes,
-        verbs: FormatRequirement,
         receipt: &str,
         own: LastAnswer,
         if_own: Option<T>,
@@ -316,7 +293,7 @@ impl Group {
         let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);
         let judge =
             |answer: &Answer, may_be_done| judge(answer, may_be_done).map(|result| (result, may_be_done));
-        let expired = match inner.retry_job_command(command, verbs, until, judge).await? {
+        let expired = match inner.retry_idempotent(command, until, judge).await? {
             (Err(expired), true) if expired.ends_receipt() => expired,
             (result, _) => return result,
         };

@@ -1,18 +1,13 @@
-//! `NewJob`, a job that is not enqueued yet, and its conversion to a plain message for a cluster below log format 5.
+//! `NewJob`, a job that is not enqueued yet.
 
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use wiber_protocol::job::{
-    DEFAULT_KEEP_RESULT_MS, HEADER_JOB_NAME, HEADER_RESULT_TTL, JobOptions, OnDuplicate, keep_result_ms,
-};
+use wiber_protocol::job::{JobOptions, OnDuplicate};
 
 use super::{Publish, options::duration_to_ms};
-use crate::link::FormatRequirement;
 
 /// A job for [`crate::Client::enqueue`]. Its data may be any bytes.
-///
-/// A priority, a unique name and a limit of attempts need log format 5.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct NewJob {
@@ -130,33 +125,6 @@ impl NewJob {
             topic: queue.into(),
             job: Some(Box::new(self.options)),
             ..self.message
-        }
-    }
-}
-
-impl Publish {
-    pub(crate) fn format_requirement(&self) -> FormatRequirement {
-        match &self.job {
-            None => FormatRequirement::Unused,
-            Some(job) if job.priority == 0 && job.unique.is_none() && job.max_deliveries.is_none() => {
-                FormatRequirement::Preferred
-            }
-            Some(_) => FormatRequirement::Required,
-        }
-    }
-
-    /// Turns a job into a plain message, for a cluster below log format 5.
-    ///
-    /// Adds the headers that a node would add in format 5. So if the cluster switches to format 5 before the job is
-    /// resent, both copies have the same content.
-    pub(crate) fn make_plain(&mut self) {
-        let Some(job) = self.job.take() else { return };
-        self.headers
-            .extend(job.name.map(|name| (HEADER_JOB_NAME.to_owned(), name)));
-        let keep_ms = job.keep_result_ms.unwrap_or(DEFAULT_KEEP_RESULT_MS);
-        if keep_ms > 0 && keep_result_ms(&self.headers).is_none() {
-            self.headers
-                .push((HEADER_RESULT_TTL.to_owned(), keep_ms.to_string()));
         }
     }
 }

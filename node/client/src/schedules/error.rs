@@ -4,9 +4,6 @@ use wiber_protocol::line::{LineError, Reply, ScheduleReply, WorkRefusal};
 
 use crate::Refusal;
 
-const NO_QUEUE_SCHEDULES: &str =
-    "the schedules of a queue need log format 5: upgrade all nodes, and run `wiber switch-format`";
-
 /// Why a request about schedules failed. The request had no effect, except possibly after [`Self::Unknown`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -55,9 +52,6 @@ impl ScheduleError {
             (Some(ScheduleReply::TooMany(cause)), _) => Self::TooMany(cause),
             (Some(ScheduleReply::RunRefused(cause)), _) => Self::RunRefused(cause),
             _ if matches!(Reply::parse(line), Some(Reply::NoSuchGroup { .. })) => Self::NoSuchQueue,
-            // This usage text comes from a node that is too old for `--queue`. The command itself cannot be malformed,
-            // because the client validates it before sending.
-            _ if line.starts_with("ERR usage: SCHEDULE") => Self::NeedsUpgrade(NO_QUEUE_SCHEDULES.to_owned()),
             (_, Some((WorkRefusal::NeedsUpgrade, cause))) => Self::NeedsUpgrade(cause.to_owned()),
             _ if line == "ERR unknown" => Self::NeedsUpgrade(Refusal::Unsupported.to_string()),
             _ if let Some(max) = line.strip_prefix("ERR too_large ") => {

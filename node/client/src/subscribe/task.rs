@@ -33,7 +33,6 @@ use crate::{
     nodes::Node,
     origin::Origin,
     reasons::{Reason, Reasons},
-    refusal::{explain_answer, is_from_old_node},
     wire::{InputMeter, Wire},
 };
 
@@ -55,14 +54,6 @@ impl From<ConnectionError> for Disconnect {
     }
 }
 
-/// Whether the subscription asks its current node for `DELETED` lines.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum DeletionLines {
-    Asked,
-    /// The node is too old to send `DELETED` lines.
-    Refused,
-}
-
 pub(super) struct SubscriptionTask {
     pub(super) client: Arc<Inner>,
     pub(super) pattern: Pattern,
@@ -76,8 +67,8 @@ pub(super) struct SubscriptionTask {
     pub(super) pending_restart: Option<PendingRestart>,
     pub(super) order: Option<ReorderBuffer>,
     pub(super) is_table: bool,
-    /// `None` unless the application has asked for reports of deleted records in a pattern subscription.
-    pub(super) deletions: Option<DeletionLines>,
+    /// Whether the application has asked for reports of deleted records in a pattern subscription.
+    pub(super) deletions: bool,
     /// The offset at which a table subscription has delivered the current value of every key. It is the highest end
     /// that any node has reported, or 0 before the first report. `None` once the table is complete, and for other
     /// subscriptions.
@@ -179,9 +170,7 @@ impl SubscriptionTask {
             },
             keys: self.keys.clone(),
         };
-        wire.queue_with(|out| {
-            command.write_with_deletions(self.deletions == Some(DeletionLines::Asked), out)
-        })?;
+        wire.queue_with(|out| command.write_with_deletions(self.deletions, out))?;
         if let Some(unconfirmed) = &mut self.unconfirmed {
             unconfirmed.clone_from(&self.origin);
             wire.queue(&Command::Origin { topic })?;
@@ -199,7 +188,6 @@ impl SubscriptionTask {
         let line = self.deliver_due_until(wire.origin(&pattern)).await??;
         self.check_origin(&wire, line)?;
         self.unconfirmed = (line.is_some() && self.pattern.is_literal()).then(Origin::default);
-        self.deletions = self.deletions.and(Some(DeletionLines::Asked));
         self.subscribe(&mut wire, false)?;
         if let Some(audited) = &mut self.audited {
             audited.reconnect();
@@ -240,7 +228,7 @@ impl SubscriptionTask {
     }
 
     /// Handles a line about the topic's origin or about deletions. Returns false for other lines.
-    async fn handle_control_line(&mut self, wire: &mut Wire, line: &str) -> Result<bool, Disconnect> {
+    async fn handle_control_line(&mut self, line: &str) -> Result<bool, Disconnect> {
         if let Some(origin) = OriginLine::parse(line) {
             self.confirm_origin(origin)?;
         } else if line.starts_with("DELETED ")
@@ -248,9 +236,6 @@ impl SubscriptionTask {
         {
             self.emit(Detailed::Other(SubscriptionEvent::Skipped { from: Some(to), to }))
                 .await?;
-        } else if self.deletions == Some(DeletionLines::Asked) && is_from_old_node(line) {
-            self.deletions = Some(DeletionLines::Refused);
-            self.subscribe(wire, false)?;
         } else {
             return Ok(false);
         }
@@ -299,7 +284,7 @@ impl SubscriptionTask {
                 continue;
             }
             newer.set(watch());
-            if self.handle_control_line(&mut wire, line).await? {
+            if self.handle_control_line(line).await? {
                 continue;
             }
             let event = match Reply::parse(line) {
@@ -362,19 +347,10 @@ impl SubscriptionTask {
                     }
                     continue;
                 }
-                _ if is_from_old_node(line)
-                    && let Some((_, start)) = deleted.take() =>
-                {
-                    self.skip_deleted(&mut wire, start, false).await?;
-                    continue;
-                }
                 None if connected => {
                     let record = Box::new(self.accept(line)?);
                     self.deliver_or_hold(record).await?;
                     continue;
-                }
-                _ if (self.table_end.is_some() || key.is_some()) && is_from_old_node(line) => {
-                    return Err(ConnectionError::Refused(explain_answer(line)).into());
                 }
                 _ => return Err(ConnectionError::from_answer(line).into()),
             };

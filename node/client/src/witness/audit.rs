@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use wiber_protocol::position::ProgressLine;
 
 use super::{INTERVAL, Proof, RETRY_INTERVAL, STALE_AFTER, Witness};
-use crate::{dialer::ClusterId, refusal::is_from_old_node};
+use crate::dialer::ClusterId;
 
 /// A connection moves to another node if it has not reached a position for this long. That leaves time to try two more
 /// nodes before it is stale.
@@ -100,10 +100,9 @@ impl Audit {
         self.current_at > before
     }
 
-    /// Returns the log index if `line` answers `PROGRESS`. A node before 0.5.0 cannot tell, and is trusted.
+    /// Returns the log index if `line` answers `PROGRESS`.
     pub(crate) fn take_answer(&mut self, line: &str) -> Option<u64> {
-        let old = || (self.is_asking && is_from_old_node(line)).then_some(u64::MAX);
-        let log_index = ProgressLine::parse(line).map(|line| line.0).or_else(old)?;
+        let log_index = ProgressLine::parse(line)?.0;
         self.is_asking = false;
         Some(log_index)
     }

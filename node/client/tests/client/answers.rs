@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wiber_client::{DeferScope, Group, JobQuery, JobsToCancel, Letters, PublishError, WorkError};
+use wiber_client::{DeferScope, Group, JobsToCancel, Letters, WorkError};
 
 use crate::support::{FakeNode, client, options, within_timeout};
 
@@ -104,21 +104,4 @@ async fn a_deferral_and_a_cancel_stay_true_after_a_lost_attempt() {
         let replies = [("CANCEL t g --offsets 4,5", reply)];
         assert_eq!(after_a_lost_attempt(cancel, &replies).await, expected);
     }
-}
-
-#[tokio::test]
-async fn an_old_node_refuses_queues_with_the_way_out_and_gets_no_job() {
-    let node = FakeNode::start("n1").await;
-    let queue = client(&[&node.spec], options()).queue("q");
-    let refuse = async |command: &str| {
-        let mut connection = node.accept().await;
-        connection.expect(command).await;
-        connection.send("ERR unknown").await;
-        connection
-    };
-    let (sent, _open) = within_timeout(async { tokio::join!(queue.enqueue("job"), refuse("QUEUE q")) }).await;
-    assert!(matches!(sent, Err(PublishError::Rejected(text)) if text.contains("upgrade all nodes")));
-    let jobs = queue.group().jobs(JobQuery::default());
-    let (listed, _open) = within_timeout(async { tokio::join!(jobs, refuse("JOBS q workers")) }).await;
-    assert!(matches!(listed, Err(WorkError::Refused(_, text)) if text.contains("upgrade all nodes")));
 }

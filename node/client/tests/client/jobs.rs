@@ -1,8 +1,6 @@
 //! Uses scripted nodes to test the job commands that the client sends.
 
-use wiber_client::{
-    Declarer, JobFailure, JobStatus, JobValue, NewJob, Publish, Refusal, Step, Stepped, WorkError,
-};
+use wiber_client::{Declarer, JobStatus, NewJob, Step, Stepped, WorkError};
 
 use crate::support::{DEADLINE, FakeNode, NodeConnection, client, options, within_timeout};
 
@@ -12,45 +10,12 @@ async fn expect_and_reply(connection: &mut NodeConnection, command: &str, reply:
 }
 
 #[tokio::test]
-async fn an_older_node_gets_no_body_of_a_new_verb_and_each_refusal_is_current() {
-    let node = FakeNode::start("n1").await;
-    let client = client(&[&node.spec], options());
-    let calls = async {
-        let job = NewJob::new("x").id("j").priority(1);
-        for _ in 0..2 {
-            let refused = client
-                .enqueue("q", job.clone())
-                .await
-                .expect_err("an older format");
-            assert_eq!(refused.refusal(), Some(Refusal::OlderFormat));
-            assert!(refused.to_string().contains("wiber switch-format"));
-        }
-        assert_eq!(client.enqueue("q", job).await.expect("a job").serial(), Some(2));
-    };
-    let script = async {
-        let mut connection = node.accept().await;
-        for format in ["ERR unknown", "OK format 4", "OK format 5"] {
-            expect_and_reply(&mut connection, "FORMAT", format).await;
-        }
-        connection.expect("ENQUEUE q 1 --id j --priority 1").await;
-        expect_and_reply(
-            &mut connection,
-            "x",
-            r#"OK enqueued {"id":"j","duplicate":false,"serial":2}"#,
-        )
-        .await;
-    };
-    within_timeout(async { tokio::join!(calls, script) }).await;
-}
-
-#[tokio::test]
 async fn the_repeat_of_a_lost_enqueue_is_no_duplicate() {
     let node = FakeNode::start("n1").await;
     let client = client(&[&node.spec], options());
     let script = async {
         for is_lost in [true, false] {
             let mut connection = node.accept().await;
-            expect_and_reply(&mut connection, "FORMAT", "OK format 5").await;
             let line = connection.receive().await.expect("the enqueue");
             let id = line.rsplit(' ').next().expect("an id");
             if !is_lost {
@@ -66,44 +31,6 @@ async fn the_repeat_of_a_lost_enqueue_is_no_duplicate() {
     let (job, ()) =
         within_timeout(async { tokio::join!(client.enqueue("q", NewJob::new("x")), script) }).await;
     assert!(!job.expect("a job").duplicate());
-}
-
-#[tokio::test]
-async fn a_result_and_an_error_reach_an_older_node_by_its_own_verbs() {
-    let node = FakeNode::start("n1").await;
-    let group = || client(&[&node.spec], options()).group("q", "workers");
-    let calls = async {
-        let older = Publish::new("results.q", "");
-        group()
-            .done("r", &JobValue::new("x"), &[], Some(&older))
-            .await
-            .expect("done");
-        group()
-            .fail("r", &JobFailure::new("bad").kind(Some("Kind")))
-            .await
-            .expect("failed");
-    };
-    let script = async {
-        let mut connection = node.accept().await;
-        expect_and_reply(&mut connection, "FORMAT", "ERR unknown").await;
-        expect_and_reply(
-            &mut connection,
-            "BATCH 1 --ack q workers --receipt r",
-            "OK batch 1",
-        )
-        .await;
-        connection.expect("PUBLISH results.q 1").await;
-        expect_and_reply(&mut connection, "x", "OK published r.1 1 1").await;
-        let mut connection = node.accept().await;
-        expect_and_reply(&mut connection, "FORMAT", "ERR unknown").await;
-        expect_and_reply(
-            &mut connection,
-            "NACK q workers --receipt r --error bad",
-            "OK nacked q workers 1",
-        )
-        .await;
-    };
-    within_timeout(async { tokio::join!(calls, script) }).await;
 }
 
 #[tokio::test]
@@ -163,7 +90,6 @@ async fn a_wait_whose_reply_was_lost_sleeps_only_if_the_cluster_says_so() {
         let script = async {
             for is_lost in [true, false] {
                 let mut connection = node.accept().await;
-                expect_and_reply(&mut connection, "FORMAT", "OK format 5").await;
                 connection.expect("STEP q 0 --receipt r --wait w").await;
                 if !is_lost {
                     expect_and_reply(&mut connection, "", "ERR receipt_expired it is over").await;

@@ -1,5 +1,5 @@
-//! A fake node whose answers each test scripts. The fake answers only two commands automatically: the `NODES` and the
-//! `CONNECTION` that start a connection.
+//! A fake node whose answers each test scripts. The fake answers only the commands automatically
+//! that start a connection.
 
 use std::{
     future::Future,
@@ -120,6 +120,8 @@ async fn listen(
                 .filter(|_| line == "NODES\n")?;
             let answer = format!("{}\n", *answer.borrow());
             stream.write_all(answer.as_bytes()).await.ok()?;
+            stream.read_line(&mut line).await.ok()?;
+            stream.write_all(b"OK format 8\n").await.ok()?;
             let mut name = String::new();
             if stream.fill_buf().await.ok()?.starts_with(b"CONNECTION ") {
                 stream.read_line(&mut name).await.ok()?;

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use wiber_api::recording::{Caption, Lesson, Recorder, RecordingMetadata};
 use wiber_gateway::Observer;
-use wiber_protocol::{config::Retention, status::NodeStatus, upkeep::NEWEST_LOG_FORMAT};
+use wiber_protocol::{config::Retention, status::NodeStatus};
 use wiber_sim::{
     clients::Wire,
     clock::true_time_us,
@@ -69,7 +69,6 @@ impl Stage {
         });
         let mut watchers = Vec::new();
         for (host, number) in cluster.hosts.iter().zip(1..) {
-            host.first_log_format.store(NEWEST_LOG_FORMAT, Relaxed);
             watchers.push(Watcher::new(host.clone(), number * 100));
         }
         cluster.start_unwatched();

@@ -61,9 +61,7 @@ pub(crate) async fn crash_leaders_during_cleaning(cluster: Cluster) {
 /// Asks the leader for an erasure, as `wiber clean` does. Returns the index of the erasure's log entry.
 pub(crate) async fn erase(cluster: &Cluster) -> Option<u64> {
     let host = cluster.hosts.iter().find(|host| host.leads())?;
-    let replica = host
-        .replica()
-        .filter(|replica| replica.state().log_format() >= 3)?;
+    let replica = host.replica()?;
     tokio::time::timeout(Duration::from_secs(1), replica.erase())
         .await
         .ok()?

@@ -65,9 +65,9 @@ pub struct Clients {
 impl Clients {
     pub fn start(cluster: &Cluster, publishers: u64, readers: u64) -> Self {
         let clients = Self::without_tasks(cluster, publishers);
-        let format_2_after = cluster.world.settings().format_2_after;
-        if let Some(delay) = format_2_after {
-            clients.start_format_2(delay);
+        let has_topic_clients = cluster.world.settings().has_topic_clients;
+        if has_topic_clients {
+            clients.start_topic_clients();
         }
         clients.start_library();
         for number in 0..publishers {
@@ -90,9 +90,9 @@ impl Clients {
         }
         for (number, pattern) in (0..).zip(PATTERNS) {
             tokio::spawn(clients.pattern_subscriber(number, pattern).run());
-            // In log format 2, some topics have gaps in their offsets, which the check for `--order` would reject. So
-            // in that format, start no ordered subscriber for all topics (`>`).
-            if format_2_after.is_none() || pattern != ">" {
+            // The topic clients leave gaps in the offsets, which the check for `--order` would reject. So beside them,
+            // start no ordered subscriber for all topics (`>`).
+            if !has_topic_clients || pattern != ">" {
                 tokio::spawn(clients.ordered_subscriber(number, pattern).run());
             }
         }

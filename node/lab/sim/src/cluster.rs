@@ -10,6 +10,7 @@ use std::{
 
 use wiber_broker::{Timings, clock::Clock};
 use wiber_protocol::config::{ClusterConfig, Limits, NetworkKind, NodeSpec, Retention};
+use wiber_protocol::upkeep::OLDEST_SERVED_FORMAT;
 use wiber_state::WindowLimits;
 
 use crate::{
@@ -45,13 +46,11 @@ impl Cluster {
             retention,
             window,
             has_latecomer,
-            first_log_format,
             stale_node,
             ..
         } = *world.settings();
         let mut cluster = Self::formed_together(world, size, retention, window);
         for host in cluster.hosts.iter() {
-            host.first_log_format.store(first_log_format, Relaxed);
             host.has_stale_file.store(stale_node == Some(host.index), Relaxed);
         }
         if has_latecomer {
@@ -265,7 +264,10 @@ fn all_are_voters(hosts: &[Arc<Host>]) -> bool {
                     .replica()
                     .is_some_and(|other| sets[0].contains(&other.own_id()))
             };
-            sets.len() == 1 && sets[0].len() == hosts.len() && hosts.iter().all(is_voter)
+            state.log_format() >= OLDEST_SERVED_FORMAT
+                && sets.len() == 1
+                && sets[0].len() == hosts.len()
+                && hosts.iter().all(is_voter)
         })
     })
 }

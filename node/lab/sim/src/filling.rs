@@ -8,7 +8,7 @@
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::{sleep, timeout};
-use wiber_protocol::{config::Retention, upkeep::NEWEST_LOG_FORMAT};
+use wiber_protocol::config::Retention;
 use wiber_state::WindowLimits;
 
 use crate::{
@@ -40,9 +40,7 @@ pub(crate) fn cluster(world: &World) -> Cluster {
     let dice = Dice::new(world.seed(), "filling cluster", 0);
     let size = dice.pick(&[1, 3, 3]);
     let cluster = Cluster::formed_together(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
-    let format = dice.pick(&[3, 4, 5, NEWEST_LOG_FORMAT]);
     for host in cluster.hosts.iter() {
-        host.first_log_format.store(format, Relaxed);
         host.reserve_bytes.store(SMALL_RESERVE_BYTES / 2, Relaxed);
     }
     cluster

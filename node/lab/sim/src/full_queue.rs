@@ -3,10 +3,9 @@
 //!
 //! - An operator's commands for the queue work on full disks.
 //! - Every job ends, even after failing or reconnecting workers have used up the disk reserve.
-//! - Each done job has its result, or reports why the result is missing. In log format 5 or later, this is guaranteed
+//! - Each done job has its result, or reports why the result is missing. This is guaranteed
 //!   for ten seconds after the job ends.
-//! - Publishing resumes without an operator, unless the log format is older than 5 and large results have filled the
-//!   disks.
+//! - Publishing resumes without an operator.
 
 mod results;
 mod worker;
@@ -22,7 +21,7 @@ use wiber_client::{
     Client, Group, GroupChanges, JobsToCancel, JobsToRun, LaneChanges, Letters, OnExhausted, Order, Publish,
     QUEUE_GROUP, QueueChanges, Rate, Schedule, TopicAction, TopicChange,
 };
-use wiber_protocol::{config::Retention, job::JOBS_FORMAT, upkeep::NEWEST_LOG_FORMAT};
+use wiber_protocol::config::Retention;
 use wiber_state::WindowLimits;
 
 use self::worker::{ResultSize, WorkerRun};
@@ -65,19 +64,12 @@ pub(crate) fn cluster(world: &World) -> Cluster {
     let dice = Dice::new(world.seed(), "full queue cluster", 0);
     let size = dice.pick(&[1, 3]);
     let cluster = Cluster::formed_together(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
-    let newer = Dice::new(world.seed(), "format", 0).pick(&[JOBS_FORMAT, NEWEST_LOG_FORMAT]);
-    let format = dice.pick(&[4, newer]);
     for host in cluster.hosts.iter() {
-        host.first_log_format.store(format, Relaxed);
         // Set the size of the disk's reserved space explicitly, because a group's history must fit into it. The
         // simulated disks are small, but the history is as large as on a real node.
         host.reserve_bytes.store(SMALL_RESERVE_BYTES, Relaxed);
     }
     cluster
-}
-
-fn supports_job_records(cluster: &Cluster) -> bool {
-    cluster.hosts[0].first_log_format.load(Relaxed) >= JOBS_FORMAT
 }
 
 pub(crate) async fn run(cluster: &Cluster) {
@@ -97,7 +89,7 @@ pub(crate) async fn run(cluster: &Cluster) {
         has_neighbour: dice.permille(400),
         delays: dice.permille(400),
         has_archive: cluster.world.seed().is_multiple_of(SEEDS_PER_ARCHIVE),
-        enqueues: supports_job_records(cluster) && !cluster.world.seed().is_multiple_of(3),
+        enqueues: !cluster.world.seed().is_multiple_of(3),
         dice,
         jobs: Cell::new(0),
     };
@@ -205,11 +197,6 @@ impl Scenario<'_> {
         }
         if self.has_archive {
             self.delete(ARCHIVE_TOPIC).await;
-        }
-        // Before log format 5, delete the results topic, because results that are larger than their jobs may fill the
-        // disks by themselves. From format 5 on, the cluster deletes such results early.
-        if self.results == ResultSize::Large && !supports_job_records(self.cluster) {
-            self.delete(&format!("results.{QUEUE}")).await;
         }
         let message = Publish::new("later", "x").id("later");
         let publish = async || self.client.send(&message).await;
@@ -327,15 +314,13 @@ impl Scenario<'_> {
         let schedule = Schedule::every(QUEUE, Duration::from_hours(24));
         let set = async || self.client.set_schedule(QUEUE, &schedule).await;
         retry_until_ok("set the schedule of a full queue", set).await?;
-        if supports_job_records(self.cluster) {
-            let schedules = self.client.queue_schedules(QUEUE);
-            let steer = async || {
-                schedules.declare(QUEUE, &schedule).await?;
-                schedules.pause(QUEUE).await?;
-                schedules.resume(QUEUE).await
-            };
-            retry_until_ok("steer the schedule of a full queue", steer).await?;
-        }
+        let schedules = self.client.queue_schedules(QUEUE);
+        let steer = async || {
+            schedules.declare(QUEUE, &schedule).await?;
+            schedules.pause(QUEUE).await?;
+            schedules.resume(QUEUE).await
+        };
+        retry_until_ok("steer the schedule of a full queue", steer).await?;
         if has_lanes {
             let (mut lane, mut limit) = (LaneChanges::default(), GroupChanges::default());
             (lane.weight, limit.lane_max_running) = (Some(3), Some(Some(2)));

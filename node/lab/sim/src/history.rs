@@ -13,7 +13,7 @@ mod model;
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::{sleep, timeout};
-use wiber_protocol::{config::Retention, upkeep::HISTORY_FORMAT};
+use wiber_protocol::config::Retention;
 use wiber_state::WindowLimits;
 
 use self::model::{ModelTopic, TOPICS};
@@ -27,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 type Checked<T = ()> = Result<T, String>;
 
-/// Creates the cluster of this scenario. Half of the clusters begin in the log format before `HISTORY_FORMAT`.
+/// Creates the cluster of this scenario.
 pub(crate) fn cluster(world: &World) -> Cluster {
     let dice = Dice::new(world.seed(), "history cluster", 0);
     if dice.permille(700) {
@@ -35,9 +35,7 @@ pub(crate) fn cluster(world: &World) -> Cluster {
     }
     let size = dice.pick(&[1, 3]);
     let cluster = Cluster::formed_together(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
-    let format = dice.pick(&[HISTORY_FORMAT - 1, HISTORY_FORMAT]);
     for host in cluster.hosts.iter() {
-        host.first_log_format.store(format, Relaxed);
         host.reserve_bytes.store(SMALL_RESERVE_BYTES / 2, Relaxed);
     }
     cluster
@@ -65,12 +63,8 @@ struct Scenario<'a> {
 
 impl Scenario<'_> {
     async fn play(&mut self) -> Checked {
-        let switch_step = self.dice.between(STEPS / 4, STEPS * 3 / 4);
         self.publish(0..TOPICS.len()).await?;
-        for step in 0..STEPS {
-            if step == switch_step {
-                self.switch_format().await?;
-            }
+        for _ in 0..STEPS {
             let topic = self.dice.index(TOPICS.len());
             match self.dice.index(100) {
                 0..45 => self.publish(0..TOPICS.len()).await?,
@@ -180,20 +174,6 @@ impl Scenario<'_> {
 
     fn leader(&self) -> Option<std::sync::Arc<wiber_broker::Replica>> {
         self.cluster.hosts.iter().find(|host| host.leads())?.replica()
-    }
-
-    async fn switch_format(&self) -> Checked {
-        let switch = async || {
-            let switched = timeout(
-                ANSWER_TIMEOUT,
-                self.leader()?.switch_format(HISTORY_FORMAT, "switch-format"),
-            )
-            .await;
-            switched.ok()?.ok()
-        };
-        self.persist("the switch of the log format", switch)
-            .await
-            .map(drop)
     }
 
     /// Asks the leader to rewrite the log, if there is a leader.

@@ -9,7 +9,7 @@ pub use self::{damage::DamagePlace, life::LAG_RECORDS};
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -64,7 +64,6 @@ pub struct Host {
     pub config: ClusterConfig,
     pub timings: &'static Timings,
     pub window: WindowLimits,
-    pub first_log_format: AtomicU32,
     /// Whether this node's `cluster.yaml` has a shorter retention than the files of the other nodes.
     pub has_stale_file: AtomicBool,
     /// How many bytes of disk space the log reserves, or 0 for the default. If set, each log file is four times this
@@ -149,7 +148,6 @@ impl Host {
     ) -> Arc<Self> {
         Arc::new(Self {
             window,
-            first_log_format: AtomicU32::new(1),
             has_stale_file: AtomicBool::new(false),
             name: config.nodes[index].id.clone(),
             clock: Arc::new(clock(&world, index)),

@@ -51,7 +51,7 @@ fn name(mutant: Mutant) -> String {
     name
 }
 
-fn needs_format_2(mutant: Mutant) -> bool {
+fn needs_topic_clients(mutant: Mutant) -> bool {
     matches!(
         mutant,
         Mutant::GapsNotInCheckpoint
@@ -82,7 +82,6 @@ fn exposing_faults(mutant: Mutant) -> Option<(&'static [Fault], u64)> {
         Mutant::ExpiryTakenForAnswer => (&[Fault::Pause, Fault::Split], 1_500),
         Mutant::RevokedSenderApplied | Mutant::RevocationNotCommitted => (&[Fault::Pause], 600),
         Mutant::RevocationsNotInCheckpoint => (&[Fault::Pause, Fault::Crash], 600),
-        Mutant::HandOutUnchecked => (&[Fault::SlowDisk], 600),
         Mutant::BehindNodePulls
         | Mutant::HeartbeatsWhileBehind
         | Mutant::GrantToLaterPull
@@ -108,8 +107,7 @@ fn exposing_faults(mutant: Mutant) -> Option<(&'static [Fault], u64)> {
         | Mutant::ChildrenOutliveParent
         | Mutant::StepsOutliveJob
         | Mutant::NoRoomToConsume => (&[Fault::Reset], 1_500),
-        Mutant::AcksNotInCheckpoint
-        | Mutant::ForgottenNotInCheckpoint
+        Mutant::ForgottenNotInCheckpoint
         | Mutant::KeyNotLocked
         | Mutant::KeyOvertaken
         | Mutant::Breaks(Invariant::Locks | Invariant::Schedules)
@@ -194,8 +192,7 @@ fn exposing_chat_faults(mutant: Mutant) -> Option<&'static [Fault]> {
         Mutant::MarkerMovesBack
         | Mutant::SendIgnoresSeen
         | Mutant::QuietCountsAsUnread
-        | Mutant::RepeatNotSearched
-        | Mutant::AdoptionLosesMarker => &[Fault::Reset],
+        | Mutant::RepeatNotSearched => &[Fault::Reset],
         Mutant::ParticipantsNotSaved => &[Fault::Crash],
         Mutant::OutdatedSearchTrusted => &[Fault::Pause, Fault::SlowDisk],
         Mutant::ReadJoinsRunningRound => &[Fault::Noise],
@@ -254,7 +251,6 @@ pub(crate) fn choose_exposing_settings(mutant: Mutant, settings: &mut Settings) 
     let Some((faults, fault_pause_ms)) = exposing_faults(mutant).or(of_chat) else {
         return;
     };
-    let needs_format_2 = needs_format_2(mutant);
     *settings = Settings {
         nats: None,
         workers_after: None,
@@ -276,9 +272,7 @@ pub(crate) fn choose_exposing_settings(mutant: Mutant, settings: &mut Settings) 
         window: WindowLimits::DEFAULT,
         faults: faults.to_vec(),
         fault_pause_ms,
-        format_2_after: needs_format_2.then_some(Duration::ZERO),
-        first_log_format: if needs_format_2 { 3 } else { 1 },
-        switches_after: None,
+        has_topic_clients: needs_topic_clients(mutant),
         interrupts_cleaning: false,
     };
     if of_chat.is_some() {
@@ -312,10 +306,6 @@ fn choose_workload(mutant: Mutant, settings: &mut Settings) {
             settings.use_steps(Sweeps::Usual);
             settings.max_ended_jobs = 20;
         }
-        Mutant::AdoptionLosesMarker => {
-            settings.first_log_format = wiber_protocol::chat::conversation::MARKERS_FORMAT;
-            settings.switches_after = Some(Duration::from_secs(1));
-        }
         Mutant::SnapshotAtLastApplied => settings.retention.max_bytes = Some(60_000),
         Mutant::AgeByWallClock => settings.retention.max_age_ms = Some(6_000),
         Mutant::BehindNodePulls | Mutant::GrantToLaterPull => {
@@ -324,17 +314,6 @@ fn choose_workload(mutant: Mutant, settings: &mut Settings) {
         Mutant::HeartbeatsWhileBehind => settings.use_nats(Nats::StuckFollower(StuckCause::FullDisk)),
         Mutant::NoRoomToConsume => settings.use_nats(Nats::FullWorkQueue),
         Mutant::ReadWithoutMajority => settings.nodes = 5,
-        Mutant::SettingNotInCheckpoint
-        | Mutant::RevokedSenderApplied
-        | Mutant::RevocationNotCommitted
-        | Mutant::RevocationsNotInCheckpoint
-        | Mutant::RunRepeated
-        | Mutant::RunEarly
-        | Mutant::DeclarationResumes
-        | Mutant::SchedulesNotInCheckpoint => {
-            settings.use_workers(Duration::ZERO);
-            settings.first_log_format = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
-        }
         Mutant::PriorityIgnored
         | Mutant::GroupRunsTooMany
         | Mutant::LaneRunsTooMany
@@ -345,8 +324,7 @@ fn choose_workload(mutant: Mutant, settings: &mut Settings) {
         | Mutant::NewLanesRepeatJobs => {
             settings.has_priorities = mutant == Mutant::PriorityIgnored;
             settings.use_queues(Duration::ZERO);
-            (settings.first_log_format, settings.has_lanes) =
-                (wiber_protocol::upkeep::NEWEST_LOG_FORMAT, true);
+            settings.has_lanes = true;
         }
         Mutant::DoneIgnoresOtherGroups
         | Mutant::SkippedCountsAsDone
@@ -359,12 +337,17 @@ fn choose_workload(mutant: Mutant, settings: &mut Settings) {
         | Mutant::DetachTakesJobs
         | Mutant::OrderTakesRunningJob
         | Mutant::TimeoutTakesNeighbours
-        | Mutant::CancelledJobDelivered => {
-            settings.use_queues(Duration::ZERO);
-            settings.first_log_format = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
-        }
+        | Mutant::CancelledJobDelivered => settings.use_queues(Duration::ZERO),
         Mutant::ForgottenNotInCheckpoint => settings.window.ids = 20,
-        Mutant::KeyNotLocked
+        Mutant::SettingNotInCheckpoint
+        | Mutant::RevokedSenderApplied
+        | Mutant::RevocationNotCommitted
+        | Mutant::RevocationsNotInCheckpoint
+        | Mutant::RunRepeated
+        | Mutant::RunEarly
+        | Mutant::DeclarationResumes
+        | Mutant::SchedulesNotInCheckpoint
+        | Mutant::KeyNotLocked
         | Mutant::KeyOvertaken
         | Mutant::Breaks(Invariant::Locks | Invariant::Schedules)
         | Mutant::LocksNotInCheckpoint

@@ -22,10 +22,8 @@ use tokio::time::{Instant, sleep, timeout};
 use wiber_broker::{RestoreError, platform::runtime};
 use wiber_protocol::{
     config::Retention,
-    job::JOBS_FORMAT,
     record::{Batch, Record},
     restore::{Request, Standing},
-    upkeep::NEWEST_LOG_FORMAT,
 };
 use wiber_state::WindowLimits;
 
@@ -66,9 +64,7 @@ enum RestoreEnd {
 
 pub(crate) fn cluster(world: &World) -> Cluster {
     let cluster = Cluster::formed_together(world.clone(), 3, Retention::default(), WindowLimits::DEFAULT);
-    let format = Dice::new(world.seed(), "format", 0).pick(&[JOBS_FORMAT, NEWEST_LOG_FORMAT]);
     for host in cluster.hosts.iter() {
-        host.first_log_format.store(format, Relaxed);
         host.reserve_bytes.store(SMALL_RESERVE_BYTES, Relaxed);
     }
     cluster

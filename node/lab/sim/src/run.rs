@@ -386,9 +386,8 @@ async fn run_full_simulation(world: &World) {
     if world.settings().nats == Some(Nats::FullWorkQueue) {
         return full_work_queue::run(&cluster).await;
     }
-    // A simulation that switches to log format 2 starts extra clients for that format. Start fewer general clients
-    // then, so that all simulations take about equally long.
-    let clients = match world.settings().format_2_after {
+    // Start fewer general clients beside the topic clients, so that all simulations take about equally long.
+    let clients = match world.settings().has_topic_clients {
         _ if world.settings().nats == Some(Nats::Shop) => Clients::start_shop(&cluster),
         _ if world.settings().nats.is_some() => Clients::start_nats(&cluster),
         _ if let Some(delay) = world.settings().workers_after => Clients::start_workers(&cluster, delay),
@@ -398,8 +397,8 @@ async fn run_full_simulation(world: &World) {
         _ if world.settings().steps.is_some() => Clients::start_steps(&cluster),
         _ if world.settings().has_rooms => Clients::start_rooms(&cluster),
         _ if world.settings().chat.is_some() => Clients::start_chat(&cluster),
-        Some(_) => Clients::start(&cluster, dice.between(1, 3), 1),
-        None => Clients::start(&cluster, dice.between(2, 6), 2),
+        true => Clients::start(&cluster, dice.between(1, 3), 1),
+        false => Clients::start(&cluster, dice.between(2, 6), 2),
     };
     let faults = tokio::spawn(Faults::new(&clients).run());
     let erases = world.seed().is_multiple_of(3);
@@ -417,16 +416,9 @@ async fn run_full_simulation(world: &World) {
         biased;
         () = sleep(duration) => {}
         () = erasure, if erases => {}
-        () = switch_format(&cluster) => {}
         () = cleaning::crash_leaders_during_cleaning(cluster.clone()), if world.settings().interrupts_cleaning => {}
     }
     faults.abort();
-    if !world.settings().pairs.is_empty() {
-        // Keep requesting the switch to the new log format, because the faults may have prevented it. Some of the
-        // tested pairs of features cannot finish in the old format.
-        let cluster = cluster.clone();
-        tokio::spawn(async move { switch_format(&cluster).await });
-    }
     heal(&cluster, &clients, &dice).await;
     if erases {
         cleaning::check_erasure(&cluster).await;
@@ -537,32 +529,4 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         ));
     }
     settle::run(cluster, clients, was_ahead).await;
-}
-
-/// Keeps asking the current leader to switch the log to the newest format, like `wiber switch-format`. Asks only if the
-/// log is in format 3 or later. Never returns.
-async fn switch_format(cluster: &Cluster) {
-    let Some(delay) = cluster.world.settings().switches_after else {
-        return std::future::pending().await;
-    };
-    sleep(delay).await;
-    loop {
-        let leader = cluster.hosts.iter().find(|host| host.leads());
-        let newest = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
-        if let Some(replica) = leader.and_then(|host| host.replica())
-            && (3..newest).contains(&replica.state().log_format())
-        {
-            let result = timeout(
-                Duration::from_secs(1),
-                replica.switch_format(newest, "switch-format"),
-            )
-            .await;
-            say!(
-                cluster.world,
-                "RUN",
-                "the switch of the log format has the result {result:?}"
-            );
-        }
-        sleep(Duration::from_millis(200)).await;
-    }
 }

@@ -4,12 +4,7 @@ mod fault;
 
 use std::time::Duration;
 
-use wiber_protocol::{
-    chat::{conversation::MARKERS_FORMAT, op::PARTICIPANTS_FORMAT},
-    config::{LimitsEntry, Retention},
-    job::JOBS_FORMAT,
-    upkeep::NEWEST_LOG_FORMAT,
-};
+use wiber_protocol::config::{LimitsEntry, Retention};
 use wiber_state::{StateLimits, WindowLimits};
 
 pub(crate) use self::fault::Fault;
@@ -23,7 +18,7 @@ use crate::{
 pub(crate) enum Nats {
     /// NATS clients replace most other clients.
     Clients,
-    /// Like `Clients`, plus clients that use the stream features of log format 3.
+    /// Like `Clients`, plus clients that use the further features of streams.
     Shop,
     /// Like `Clients`. In addition, after the other faults have ended, one follower is made unable to write.
     StuckFollower(StuckCause),
@@ -35,8 +30,6 @@ pub(crate) enum Nats {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tasks {
     Plain,
-    /// The log begins in format 4, and switches to a later format during the run.
-    WithSwitch,
     /// An operator also deletes the queue, and declares it again.
     WithDeletions,
 }
@@ -68,20 +61,15 @@ pub(crate) struct Settings {
     pub faults: Vec<Fault>,
     /// The longest pause between two faults.
     pub fault_pause_ms: u64,
-    /// When clients begin to use log format 2, counted from the first fault. `None` if the log stays in format 1.
-    pub format_2_after: Option<Duration>,
-    /// The cluster's initial log format.
-    pub first_log_format: u32,
-    /// How long after the first fault an operator switches the log to the newest format. Applies to logs in format 3 or
-    /// later.
-    pub switches_after: Option<Duration>,
+    /// Whether further clients use settings, keys, times to live, delays and atomic batches.
+    pub has_topic_clients: bool,
     /// When the workers start. They replace most other clients. `None` if there are no workers.
     pub workers_after: Option<Duration>,
-    /// If set, queue clients replace most other clients. After this delay, they trigger the switch to log format 4.
+    /// If set, queue clients replace most other clients. After this delay, an operator declares the queues.
     pub queues_after: Option<Duration>,
     /// Whether the queues get limits and lanes (subqueues by key, which take turns).
     pub has_lanes: bool,
-    /// Whether jobs have priorities and their own limits of attempts, from log format 5 on.
+    /// Whether jobs have priorities and their own limits of attempts.
     pub has_priorities: bool,
     /// If set, clients that refer to jobs by id replace most other clients.
     pub tasks: Option<Tasks>,
@@ -124,22 +112,12 @@ impl Settings {
             }
             64..74 => {
                 let dice = Dice::new(seed, "tasks", 0);
-                settings.use_tasks(dice.pick(&[Tasks::Plain, Tasks::WithSwitch, Tasks::WithDeletions]));
+                settings.use_tasks(dice.pick(&[Tasks::Plain, Tasks::WithDeletions]));
                 if dice.permille(300) {
                     settings.max_ended_jobs = dice.pick(&[1, 20]);
                 }
             }
             _ => {}
-        }
-        let dice = Dice::new(seed, "format", 0);
-        if settings.first_log_format == 3 && dice.permille(400) {
-            let formats = [4, JOBS_FORMAT, NEWEST_LOG_FORMAT];
-            settings.first_log_format = Dice::new(seed, "founding", 0).pick(&formats);
-        }
-        let switches = dice.permille(700) || settings.tasks.is_some();
-        settings.switches_after = switches.then(|| dice.duration_between(500, 7_000));
-        if settings.tasks.is_some_and(|tasks| tasks != Tasks::WithSwitch) {
-            settings.choose_formats(seed);
         }
         let dice = Dice::new(seed, "stale file", 0);
         settings.stale_node = dice.permille(300).then(|| dice.pick(&[0, 1, 2]));
@@ -154,9 +132,6 @@ impl Settings {
         // Keep the faults well apart: a parent job needs many commits, so the cluster must be available for a good part
         // of the time.
         settings.fault_pause_ms = settings.fault_pause_ms.max(600);
-        // Add `seed / 3` so that each fault runs with every choice of log formats. With the plain seed, `step_faults`
-        // and `choose_formats` would both choose by `seed % 3`.
-        settings.choose_formats(seed + seed / 3);
         settings
     }
 
@@ -164,23 +139,15 @@ impl Settings {
     pub(crate) fn with_pairs(seed: u64) -> Self {
         let mut settings = Self::with_steps(seed);
         (settings.steps, settings.pairs) = (Some(Sweeps::Usual), feature::pairs_of(seed));
-        // The feature pairs repeat every `SEEDS_FOR_ALL_PAIRS` seeds. Shift the choice of log formats on each
-        // repetition, so that each pair is tested with all three choices.
-        settings.choose_formats(seed + seed / feature::SEEDS_FOR_ALL_PAIRS);
         settings
     }
 
-    /// Returns the settings of a simulation with `--chat`. Of five seeds, two begin in the newest log format, two switch
-    /// to it from format 6, and one stays in format 6.
+    /// Returns the settings of a simulation with `--chat`.
     pub(crate) fn with_chat(seed: u64) -> Self {
         let (mut settings, dice) = (Self::without_nats(seed), Dice::new(seed, "chat settings", 0));
         settings.use_chat(dice.pick(&[Sweeps::Usual, Sweeps::Tiny]));
         settings.window.ids = dice.pick(&[20, 60, 300]);
         settings.window.age_ms = dice.pick(&[500, 2_000, 60_000]);
-        if !matches!(seed % 5, 0 | 2) {
-            settings.first_log_format = MARKERS_FORMAT;
-            settings.switches_after = (seed % 5 < 4).then(|| dice.duration_between(500, 7_000));
-        }
         settings
     }
 
@@ -200,41 +167,17 @@ impl Settings {
         settings
     }
 
-    /// Returns the settings of a simulation with `--rooms`. Of five seeds, three begin in the newest log format, one
-    /// switches to it from format 7, and one stays in format 7.
+    /// Returns the settings of a simulation with `--rooms`.
     pub(crate) fn with_rooms(seed: u64) -> Self {
-        let dice = Dice::new(seed, "room settings", 0);
         Self {
             has_rooms: true,
-            first_log_format: if seed % 5 < 3 {
-                NEWEST_LOG_FORMAT
-            } else {
-                PARTICIPANTS_FORMAT
-            },
-            switches_after: (seed % 5 == 3).then(|| dice.duration_between(500, 7_000)),
             ..Self::with_chat(seed)
         }
     }
 
     pub(crate) fn use_chat(&mut self, sweeps: Sweeps) {
-        (self.chat, self.format_2_after, self.first_log_format) = (Some(sweeps), None, NEWEST_LOG_FORMAT);
-    }
-
-    /// Chooses one of three cases by `turn`: the log begins in the newest format, switches from format 5 to the newest
-    /// during the faults, or stays in format 5.
-    fn choose_formats(&mut self, turn: u64) {
-        (self.first_log_format, self.switches_after) = match turn % 3 {
-            0 => (NEWEST_LOG_FORMAT, None),
-            1 => (
-                JOBS_FORMAT,
-                Some(Dice::new(turn, "switch", 0).duration_between(500, 7_000)),
-            ),
-            _ => (JOBS_FORMAT, None),
-        };
-    }
-
-    pub(crate) fn reaches_newest_format(&self) -> bool {
-        self.first_log_format == NEWEST_LOG_FORMAT || self.switches_after.is_some()
+        self.chat = Some(sweeps);
+        self.has_topic_clients = false;
     }
 
     /// Returns the settings of a simulation with `--restore-queue`. Most seeds use `Sweeps::Tiny`, so that deleting
@@ -250,19 +193,22 @@ impl Settings {
     }
 
     pub(crate) fn use_steps(&mut self, sweeps: Sweeps) {
-        (self.steps, self.format_2_after, self.window) = (Some(sweeps), None, WindowLimits::DEFAULT);
-        (self.first_log_format, self.retention) = (NEWEST_LOG_FORMAT, Retention::default());
+        self.steps = Some(sweeps);
+        self.has_topic_clients = false;
+        self.window = WindowLimits::DEFAULT;
+        self.retention = Retention::default();
     }
 
-    /// Makes the run use NATS clients. Turns off the clients that test log format 2, although creating a NATS stream
-    /// switches the log to that format.
+    /// Makes the run use NATS clients.
     pub(crate) fn use_nats(&mut self, nats: Nats) {
-        (self.nats, self.format_2_after, self.interrupts_cleaning) = (Some(nats), None, false);
+        self.nats = Some(nats);
+        self.has_topic_clients = false;
+        self.interrupts_cleaning = false;
         self.window = WindowLimits::DEFAULT;
         if nats == Nats::Shop {
             // Use a small dedup window, so that the `Shop` clients resend ids that have already expired from the
             // window.
-            (self.first_log_format, self.window.ids) = (3, 60);
+            self.window.ids = 60;
         }
         self.has_latecomer &= nats != Nats::FullWorkQueue;
     }
@@ -277,26 +223,25 @@ impl Settings {
         }
     }
 
-    /// Makes the run use worker clients, which start after the delay `after`. With a delay, the log begins in format 1,
-    /// so the workers find groups that were created in that format.
+    /// Makes the run use worker clients, which start after the delay `after`. With a delay, they find groups that other
+    /// members have worked on.
     pub(crate) fn use_workers(&mut self, after: Duration) {
-        (self.workers_after, self.format_2_after, self.interrupts_cleaning) = (Some(after), None, false);
+        self.workers_after = Some(after);
+        self.has_topic_clients = false;
+        self.interrupts_cleaning = false;
         self.window = WindowLimits::DEFAULT;
-        self.first_log_format = if after.is_zero() { 3 } else { 1 };
     }
 
     pub(crate) fn use_queues(&mut self, after: Duration) {
-        (self.queues_after, self.format_2_after) = (Some(after), None);
-        (self.first_log_format, self.window) = (3, WindowLimits::DEFAULT);
+        self.queues_after = Some(after);
+        self.has_topic_clients = false;
+        self.window = WindowLimits::DEFAULT;
     }
 
     pub(crate) fn use_tasks(&mut self, tasks: Tasks) {
-        (self.tasks, self.format_2_after, self.window) = (Some(tasks), None, WindowLimits::DEFAULT);
-        self.first_log_format = if tasks == Tasks::WithSwitch {
-            4
-        } else {
-            NEWEST_LOG_FORMAT
-        };
+        self.tasks = Some(tasks);
+        self.has_topic_clients = false;
+        self.window = WindowLimits::DEFAULT;
         if tasks == Tasks::WithDeletions {
             // Turn retention off. A worker that joins a deleted queue recreates it as a plain topic, and retention
             // would delete the jobs in that topic.
@@ -306,16 +251,9 @@ impl Settings {
 
     fn without_nats(seed: u64) -> Self {
         let dice = Dice::new(seed, "settings", 0);
-        let format_2_after = dice
-            .pick(&[None, None, None, Some(0), Some(0), Some(4)])
-            .map(Duration::from_secs);
-        let mut retention = random_retention(&dice);
-        if format_2_after > Some(Duration::ZERO) {
-            // The log format switches during this run. Use a small size limit, so that retention has deleted old
-            // entries by then.
-            retention.max_bytes = Some(dice.pick(&[1, 10_000]));
-        }
-        let interrupts_cleaning = format_2_after.is_some() && dice.permille(500);
+        let has_topic_clients = dice.permille(500);
+        let retention = random_retention(&dice);
+        let interrupts_cleaning = has_topic_clients && dice.permille(500);
         // Use longer pauses between faults, because a node starts to clean the log only after it has been the leader
         // for a while.
         let fault_pauses_ms: &[u64] = if interrupts_cleaning {
@@ -325,7 +263,6 @@ impl Settings {
         };
         Self {
             nats: None,
-            switches_after: None,
             workers_after: None,
             queues_after: None,
             has_lanes: false,
@@ -345,12 +282,7 @@ impl Settings {
             window: random_window_limits(&dice),
             faults: random_fault_mix(&dice),
             fault_pause_ms: dice.pick(fault_pauses_ms),
-            format_2_after,
-            first_log_format: if format_2_after == Some(Duration::ZERO) {
-                dice.pick(&[1, 3, 3])
-            } else {
-                1
-            },
+            has_topic_clients,
             interrupts_cleaning,
         }
     }

@@ -22,17 +22,12 @@ const CLOCK_SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
     let world = &cluster.world;
     let (has_topics, has_nats) = (
-        world.settings().format_2_after.is_some(),
+        world.settings().has_topic_clients,
         world.settings().nats.is_some(),
     );
     let has_queues = world.settings().queues_after.is_some();
     let has_tasks = world.settings().tasks.is_some();
     let has_steps = world.settings().steps.is_some();
-    let has_jobs = has_queues || has_steps || has_tasks || world.settings().workers_after.is_some();
-    let has_chat = world.settings().chat.is_some();
-    if world.oracle().is_format_2() != (has_topics || has_nats || has_jobs || has_chat) {
-        return world.fail("the log has another format than the simulation chose".to_owned());
-    }
     if world.settings().nats == Some(Nats::Shop) {
         let debt = || {
             cluster.run_oracle_checks();
@@ -84,7 +79,7 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
     if has_tasks {
         clients.read_tasks().await;
     }
-    if has_topics && let Err(reason) = settle_format_2(cluster, clients).await {
+    if has_topics && let Err(reason) = settle_topics(cluster, clients).await {
         return world.fail(reason);
     }
     if let Err(reason) = wait_until_settled(cluster).await {
@@ -131,9 +126,6 @@ async fn wait_until_settled(cluster: &Cluster) -> Result<(), String> {
             path.display()
         ));
     }
-    timeout(PROGRESS_TIMEOUT, until(|| !world.oracle().has_markers_to_adopt()))
-        .await
-        .map_err(|_| "read markers stay in the hidden topic after the switch")?;
     let groups_are_done = || {
         cluster.run_oracle_checks();
         world.oracle().groups_are_done()
@@ -169,7 +161,7 @@ async fn wait_until_settled(cluster: &Cluster) -> Result<(), String> {
 }
 
 /// Waits for the timers and for cleaning, and then reads the remaining records from every node.
-async fn settle_format_2(cluster: &Cluster, clients: &Clients) -> Result<(), String> {
+async fn settle_topics(cluster: &Cluster, clients: &Clients) -> Result<(), String> {
     let (world, oracle) = (&cluster.world, cluster.world.oracle());
     cluster.run_oracle_checks();
     timeout(

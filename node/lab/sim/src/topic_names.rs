@@ -18,7 +18,7 @@ pub(crate) const NO_SETTINGS_TOPIC: &str = "own.any.bare";
 /// A topic that keeps its few records forever, so log cleaning copies them again and again.
 pub(crate) const CHAT_TOPIC: &str = "dm:ada:bob";
 
-/// The topics of the clients that use features of log format 2. Only these topics have gaps in their offsets.
+/// The topics of the clients that use settings, keys and times to live. Only these topics have gaps in their offsets.
 pub(crate) const TOPICS_WITH_GAPS: [&str; 6] = [
     TABLE_TOPIC,
     SIZE_LIMITED_TOPIC,

@@ -186,14 +186,7 @@ impl Cluster {
         for at in 0..self.nodes.len() {
             self.start_node(at);
         }
-        let leader = self.wait_for_leader();
-        // Wait until the new cluster has switched from log format 1 to a newer one. Released versions do not switch by
-        // themselves, so do not wait for them. Their status has no `commit` field.
-        wait_for("a new cluster has its log format", TIMEOUT, || {
-            let status = self.status(leader)?;
-            (status["log_format"] != 1 || status["record_count"] != 0 || status["commit"].is_null())
-                .then_some(())
-        });
+        self.wait_for_leader();
     }
 
     /// Returns the client address of a node.
@@ -369,7 +362,14 @@ impl Cluster {
     /// Waits until all running nodes report the same running leader. Returns its index.
     #[track_caller]
     pub fn wait_for_leader(&self) -> usize {
-        wait_for("all nodes report the same leader", TIMEOUT, || self.leader())
+        // A node serves only once it has the leader's switch of the log format.
+        let serves = |at: &usize| {
+            self.status(*at)
+                .is_some_and(|status| status["log_format"].as_u64() >= Some(8))
+        };
+        wait_for("all nodes report the same leader", TIMEOUT, || {
+            self.leader().filter(|_| self.running().iter().all(serves))
+        })
     }
 
     /// Returns the leader if all running nodes report the same one.

@@ -1,4 +1,4 @@
-//! The commands `NEWS`, `REMOVE`, `REMOVED` and `RELAY`. Gateways use them to serve the users of an application.
+//! The commands `REMOVE`, `REMOVED` and `RELAY`. Gateways use them to serve the users of an application.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use crate::{
         LineError,
         headers::push_encoded,
         push_fmt,
-        words::{ensure, next_word, parse_number, percent_decode},
+        words::{ensure, next_word, percent_decode},
     },
 };
 
@@ -18,7 +18,6 @@ pub const REMOVALS_TOPIC: &str = "removed users";
 /// Maximum length of a relayed text. A longer one is refused.
 pub const MAX_RELAYED_BYTES: usize = 32 << 10;
 
-const USAGE_NEWS: LineError = LineError::Usage("NEWS [<log_index> <removals>]");
 const USAGE_REMOVE: LineError = LineError::Usage("REMOVE <person>");
 const USAGE_REMOVED: LineError = LineError::Usage("REMOVED <person>…, with at most 256 people");
 const USAGE_RELAY: LineError = LineError::Usage("RELAY [<text>], with one line of at most 32768 bytes");
@@ -72,23 +71,9 @@ pub struct NewsPosition {
     pub removals: u64,
 }
 
-/// The answer to `NEWS`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NewsPage {
-    pub news: Vec<News>,
-    /// Whether some conversation changes before this page were lost, so that the reader never got them. Removals of
-    /// users are never lost.
-    pub lost: bool,
-    pub removals: Vec<Removal>,
-    pub next: NewsPosition,
-}
-
 /// A command about the users of an application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeopleCommand {
-    /// Asks for the changes to conversations and the removals of users after a position. Waits briefly if there are
-    /// none yet. Without a position, asks only for the current position.
-    News(Option<NewsPosition>),
     Remove(String),
     /// Asks when these users were last removed.
     Removed(Vec<String>),
@@ -103,11 +88,6 @@ impl PeopleCommand {
         let (verb, rest) = next_word(str::from_utf8(line).ok()?);
         let words: Vec<_> = rest.split_whitespace().take(MAX_AT_ONCE + 1).collect();
         let command = match (verb, &words[..]) {
-            ("NEWS", []) => Ok(Self::News(None)),
-            ("NEWS", [log_index, removals]) => parse_number(log_index).and_then(|log_index| {
-                parse_number(removals).map(|removals| Self::News(Some(NewsPosition { log_index, removals })))
-            }),
-            ("NEWS", _) => Err(USAGE_NEWS),
             ("REMOVE", [person]) => percent_decode(person).map(Self::Remove),
             ("REMOVE", _) => Err(USAGE_REMOVE),
             ("REMOVED", people) => (people.iter().copied().map(percent_decode))
@@ -122,7 +102,7 @@ impl PeopleCommand {
 
     fn check(&self) -> Result<(), LineError> {
         match self {
-            Self::News(_) | Self::Listen => Ok(()),
+            Self::Listen => Ok(()),
             Self::Remove(person) => check_person(person),
             Self::Removed(people) => {
                 ensure((1..=MAX_AT_ONCE).contains(&people.len()), USAGE_REMOVED)?;
@@ -139,8 +119,6 @@ impl PeopleCommand {
     pub fn line(&self) -> Result<Vec<u8>, LineError> {
         self.check()?;
         let (start, people): (_, &[String]) = match self {
-            Self::News(None) => ("NEWS".to_owned(), &[]),
-            Self::News(Some(after)) => (format!("NEWS {} {}", after.log_index, after.removals), &[]),
             Self::Remove(person) => ("REMOVE".to_owned(), std::slice::from_ref(person)),
             Self::Removed(people) => ("REMOVED".to_owned(), people),
             Self::Listen => ("RELAY".to_owned(), &[]),
@@ -159,7 +137,6 @@ impl PeopleCommand {
 /// A line sent in reply to a [`PeopleCommand`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeopleReply {
-    News(NewsPage),
     /// The last removal of each person named in the command.
     Removed(Vec<Removal>),
     /// The answer to both forms of `RELAY`.
@@ -172,7 +149,6 @@ impl PeopleReply {
     /// Appends the line, with its line end.
     pub fn write(&self, out: &mut Vec<u8>) {
         match self {
-            Self::News(page) => push_json(out, "OK news", page),
             Self::Removed(removals) => push_json(out, "OK removed", removals),
             Self::Relaying => out.extend_from_slice(b"OK relaying\n"),
             Self::Relayed(text) => push_fmt(out, format_args!("RELAYED {text}\n")),
@@ -185,7 +161,6 @@ impl PeopleReply {
             return Some(Self::Relayed(text.to_owned()));
         }
         match next_word(line.strip_prefix("OK ")?) {
-            ("news", json) => serde_json::from_str(json).ok().map(Self::News),
             ("removed", json) => serde_json::from_str(json).ok().map(Self::Removed),
             ("relaying", _) => Some(Self::Relaying),
             _ => None,

@@ -10,7 +10,7 @@ use crate::{
     ids::{ClusterId, LogId, RaftId, Vote},
     membership::{Member, Membership},
     stream_op::StreamRefusal,
-    upkeep::NEWEST_LOG_FORMAT,
+    upkeep::{NEWEST_LOG_FORMAT, OLDEST_SERVED_FORMAT, PIN_VARIABLE},
 };
 
 /// A discovery request. It asks another node whether a cluster exists, and lists the nodes in the sender's
@@ -277,7 +277,7 @@ pub struct Hello {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MaxFormat {
     pub format: u32,
-    /// Whether this maximum comes from [`crate::upkeep::PIN_VARIABLE`], and not from the node's version.
+    /// Whether this maximum comes from [`PIN_VARIABLE`], and not from the node's version.
     pub is_pinned: bool,
 }
 
@@ -291,26 +291,32 @@ impl MaxFormat {
         }
     }
 
-    /// Derives an older node's newest log format from its frame version. Such a node reports only the frame version.
+    /// Returns why the node `name`, which has this maximum, cannot work with this version.
+    pub fn refusal(self, name: &str) -> Option<String> {
+        let format = self.format;
+        let way_out = if self.is_pinned {
+            format!("remove its {PIN_VARIABLE}")
+        } else {
+            format!("upgrade {name}")
+        };
+        (format < OLDEST_SERVED_FORMAT).then(|| {
+            format!(
+                "{name} accepts only log formats up to {format}, and the upgraded nodes need format \
+                 {OLDEST_SERVED_FORMAT}: {way_out}"
+            )
+        })
+    }
+
+    /// Derives a node's newest log format from its frame version. Releases before format 4 report nothing else.
     pub fn of_frames(frames: u32) -> Self {
         let format = match frames {
-            super::FORMAT_3_FRAMES.. => 3,
-            super::FORMAT_2_FRAMES.. => 2,
+            5.. => 3,
+            3.. => 2,
             _ => 1,
         };
         Self {
             format,
             is_pinned: false,
-        }
-    }
-
-    /// Returns the highest frame version to announce to an older node. That node infers our log format from the
-    /// version. With a higher version, it could assume a format newer than `self.format`.
-    pub fn frames(self) -> u32 {
-        match self.format {
-            1 => super::FORMAT_2_FRAMES - 1,
-            2 => super::FORMAT_3_FRAMES - 1,
-            _ => super::FRAMES,
         }
     }
 }
@@ -395,17 +401,12 @@ pub enum Request {
     },
     Hello(Hello),
     History(HistoryRequest),
-    /// The leader asks how much disk space a follower has. `refuses_records` says whether the leader is refusing new
-    /// records because of full disks.
-    DiskSpace {
-        refuses_records: bool,
-    },
     /// Asks for a summary of the receiver's `cluster.yaml`. `known` is the checksum of the previous answer, so the
     /// receiver can omit an unchanged summary.
     Configuration {
         known: Option<u32>,
     },
-    /// Like `DiskSpace`, but asks for a fuller report. With `spends_reserve`, the leader tells a follower with a full
+    /// The leader asks how much disk space a follower has. With `spends_reserve`, the leader tells a follower with a full
     /// disk to use its reserved space for all entries.
     DiskReport {
         spends_reserve: bool,
@@ -457,10 +458,6 @@ pub enum Response {
     Advance(bool),
     Hello(Hello),
     History(HistoryReply),
-    /// If the disk is full, how much of the node's reserved space is left. Otherwise `u64::MAX`.
-    DiskSpace {
-        spare_bytes: u64,
-    },
     DiskReport(DiskReport),
     Entries(EntriesReply),
     /// The summary of the receiver's configuration file. `None` if that summary still has the checksum `known` from the
@@ -518,7 +515,6 @@ impl Request {
             Self::ReadIndex | Self::Grants { .. } | Self::FollowersRead { .. } => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
             Self::History(_)
-            | Self::DiskSpace { .. }
             | Self::DiskReport { .. }
             | Self::Entries { .. }
             | Self::Configuration { .. }
@@ -545,7 +541,6 @@ impl Response {
             Self::ReadIndex(_) | Self::Grants(_) => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
             Self::History(_)
-            | Self::DiskSpace { .. }
             | Self::DiskReport(_)
             | Self::Entries(_)
             | Self::Configuration(_)

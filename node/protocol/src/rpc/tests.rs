@@ -60,7 +60,7 @@ fn sample_values() -> SampleValues {
         awaited: vec![member.clone()],
     };
     let hello = Hello {
-        frames: ADVANCE_FRAMES,
+        frames: 7,
         run: 6,
         raft_id: RaftId(1),
         cluster: Some(ClusterId(5)),
@@ -149,9 +149,6 @@ fn requests() -> Vec<Request> {
         Request::ReadIndex,
         Request::Entries { from: 3, to: 9 },
         Request::Configuration { known: Some(7) },
-        Request::DiskSpace {
-            refuses_records: true,
-        },
         Request::DiskReport { spends_reserve: true },
         Request::Hello(hello),
         Request::History(HistoryRequest { at: vec![1, 40] }),
@@ -212,7 +209,6 @@ fn responses() -> Vec<Response> {
         Response::ReadIndex(ReadIndexReply::Failed("why".into())),
         Response::Hello(hello),
         Response::Configuration(Some(std::sync::Arc::default())),
-        Response::DiskSpace { spare_bytes: 7 },
         Response::DiskReport(DiskReport {
             spare_bytes: 1,
             log_bytes: 2,
@@ -352,26 +348,18 @@ proptest! {
 }
 
 #[test]
-fn an_older_version_takes_a_pinned_node_for_one_that_reads_no_newer_format() {
-    for (format, seen) in [(1, 1), (2, 2), (3, 3), (4, 3)] {
-        let max_format = MaxFormat {
-            format,
-            is_pinned: true,
-        };
-        let mut out = BytesMut::new();
-        let hello = Hello {
-            max_format,
-            ..sample_values().hello
-        };
-        hello.put(&mut out);
-        // An older version neither reads nor sends the last three fields.
-        out.truncate(out.len() - 9);
-        let older = Hello::read(&mut Reader::new(out.freeze()), "hello").unwrap();
-        assert_eq!(
-            (older.max_format.format, older.max_format.is_pinned),
-            (seen, false)
-        );
-    }
+fn a_hello_of_an_early_release_names_its_format() {
+    let mut out = BytesMut::new();
+    sample_values().hello.put(&mut out);
+    // Such a release does not send the last three fields.
+    out.truncate(out.len() - 9);
+    let older = Hello::read(&mut Reader::new(out.freeze()), "hello").unwrap();
+    let refusal = older.max_format.refusal("n2").unwrap();
+    assert!(
+        refusal.contains("up to 3") && refusal.ends_with("upgrade n2"),
+        "{refusal}"
+    );
+    assert_eq!(MaxFormat::own(None).refusal("n2"), None);
 }
 
 #[test]

@@ -48,7 +48,6 @@ wire! { Fixed:
         10 => Heartbeat(append),
         11 => Hello(hello),
         12 => History(history),
-        13 => DiskSpace { refuses_records },
         14 => Entries { from, to },
         15 => Grants { receiver },
         16 => FollowersRead { term },
@@ -74,7 +73,6 @@ wire! { Fixed:
         9 => ReadIndex(reply),
         11 => Hello(hello),
         12 => History(reply),
-        13 => DiskSpace { spare_bytes },
         14 => Entries(reply),
         15 => Grants(grants as Compact),
         17 => Advance(is_done),
@@ -159,14 +157,11 @@ impl Request {
     }
 }
 
-/// The encoding stays readable for Wiber versions before log format 4. They ignore everything after `network`, and
-/// infer the sender's log format from the first field, the frame version.
-///
-/// So a node that is pinned to an older log format lowers that first field, and writes its real frame version after
-/// `network`. The reader ignores any fields that later versions append.
+/// Releases before log format 4 end their hello after `network`. It is read, so that their refusal can name their format.
+/// The reader ignores any fields that later versions append.
 impl Wire<Fixed> for Hello {
     fn put(&self, out: &mut BytesMut) {
-        out.put_u32_le(self.frames.min(self.max_format.frames()));
+        out.put_u32_le(self.frames);
         out.put_u64_le(self.run);
         self.raft_id.put(out);
         self.cluster.unwrap_or_default().put(out);

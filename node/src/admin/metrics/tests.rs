@@ -62,9 +62,7 @@ fn every_sample_follows_the_type_line_of_its_metric() {
     };
     let counters = Counters::default();
     counters.publishes.store(7, Relaxed);
-    let mut page = render(&status, &counters, 5);
-    render_legacy_names(&mut page, &status);
-    let text = page.text;
+    let text = render(&status, &counters, 5).text;
     let mut described = Vec::new();
     for line in text.lines() {
         match line.strip_prefix("# TYPE ") {

@@ -1,5 +1,5 @@
 //! The time-valued metrics of `/metrics`. By Prometheus convention, times are in seconds and counter names end in
-//! `_total`. Some of these metrics also have a legacy name that breaks these conventions.
+//! `_total`.
 
 use wiber_broker::observe::counters::Counters;
 use wiber_protocol::status::{ClockPeer, NodeStatus, PeerStatus};
@@ -15,18 +15,18 @@ struct TimeGauge<'a> {
 }
 
 impl TimeGauge<'_> {
-    fn render(&self, page: &mut Page, unit: &str, unit_ms: f64, help: &str) {
-        let name = format!("{}_{unit}", self.name);
-        page.gauge(&name, help);
+    fn render(&self, page: &mut Page) {
+        let name = format!("{}_seconds", self.name);
+        page.gauge(&name, self.help);
         for (peer, ms) in &self.values_ms {
-            page.sample(&name, peer.map(|id| ("peer", id)).as_slice(), ms / unit_ms);
+            page.sample(&name, peer.map(|id| ("peer", id)).as_slice(), ms / 1000.0);
         }
     }
 }
 
 pub(super) fn render(page: &mut Page, status: &NodeStatus, counters: &Counters) {
     for time in time_gauges(status) {
-        time.render(page, "seconds", 1000.0, time.help);
+        time.render(page);
     }
     let help = "The node's Lamport time.";
     page.write_single_metric(
@@ -55,30 +55,6 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus, counters: &Counters) 
     for (name, help, histogram) in histograms {
         page.write_metric_header(Kind::Histogram, name, help);
         histogram.render(page, name, &[]);
-    }
-}
-
-/// Writes the metrics under their older names, for existing dashboards and alerts.
-pub(crate) fn render_legacy_names(page: &mut Page, status: &NodeStatus) {
-    for time in time_gauges(status) {
-        let help = format!("Older name of {}_seconds, in milliseconds.", time.name);
-        time.render(page, "ms", 1.0, &help);
-    }
-    let help = "Older name of wiber_logical_time_total.";
-    page.write_single_metric(Kind::Counter, "wiber_lamport_time", help, status.clock.lamport);
-    page.gauge(
-        "wiber_fsync_us",
-        "Older form of wiber_flush_duration_seconds: the last 1,024 flushes in microseconds, by quantile.",
-    );
-    let storage = &status.storage;
-    for (quantile, us) in [
-        ("0.5", storage.fsync_p50_us),
-        ("0.99", storage.fsync_p99_us),
-        ("1", storage.fsync_max_us),
-    ] {
-        if let Some(us) = us {
-            page.sample("wiber_fsync_us", &[("quantile", quantile)], us);
-        }
     }
 }
 

@@ -4,17 +4,10 @@
 //! A large batch must get a memory permit, just like a large message, and has the same timeout. This cannot deadlock: a
 //! connection takes one permit for the whole batch, and then waits only for its client.
 
-use wiber_broker::{Finish, JobResult, Message, Session, StepWrite};
-use wiber_protocol::line::{InputLimits, Reply, WorkRefusal};
+use wiber_broker::{Finish, JobResult, Message, StepWrite};
+use wiber_protocol::line::{InputLimits, Reply};
 
-use super::{
-    super::{
-        refusals::{collect_bytes, write_access_error},
-        responder::PendingReply,
-    },
-    Reader,
-    commands::answer_line,
-};
+use super::{super::responder::PendingReply, Reader, commands::answer_line};
 
 /// A message, or the answer line that refuses it.
 pub(super) type BatchPart = Result<Message, Vec<u8>>;
@@ -57,31 +50,6 @@ impl OpenBatch {
     fn is_complete(&self) -> bool {
         self.parts.len() == self.count
     }
-
-    /// Refuses the batch's messages that need the log format `format`, unless the cluster supports it. If the cluster's
-    /// format cannot be determined, refuses the whole batch.
-    async fn check_format(&mut self, format: u32, session: &Session) {
-        let (refusal, is_for_all) = match session.lacks_format(format).await {
-            Ok(false) => return,
-            Ok(true) => {
-                let reason = session.format_refusal(format);
-                (
-                    collect_bytes(|out| WorkRefusal::NeedsUpgrade.write(reason, out)),
-                    false,
-                )
-            }
-            Err(error) => (collect_bytes(|out| write_access_error(error, out)), true),
-        };
-        for part in &mut self.parts {
-            if is_for_all || needed_format(part) == Some(format) {
-                *part = Err(refusal.clone());
-            }
-        }
-    }
-}
-
-fn needed_format(part: &BatchPart) -> Option<u32> {
-    part.as_ref().ok()?.format_in_batch()
 }
 
 impl Reader<'_> {
@@ -173,9 +141,6 @@ impl Reader<'_> {
         self.large_input = None;
         if let Some(step) = batch.step.take() {
             return Box::pin(self.close_step(step)).await;
-        }
-        if let Some(format) = batch.parts.iter().filter_map(needed_format).max() {
-            Box::pin(batch.check_format(format, self.session)).await;
         }
         let is_valid = batch.is_complete() && batch.parts.iter().all(Result::is_ok);
         if !is_valid || matches!(batch.finish, Some(Err(_))) {

@@ -18,6 +18,7 @@ use wiber_protocol::{
     },
     codec::Reader,
     line::{self, InputLimits, LineError},
+    upkeep::OLDEST_SERVED_FORMAT,
 };
 
 use super::{Disconnected, FLUSH_BYTES, Responder};
@@ -38,20 +39,18 @@ struct Ended {
     cost: u64,
     is_news: bool,
     result: Result<Response, CallError>,
-    /// For a client of 0.5.0, the id of the message that it has sent, or an empty text.
-    older_client: Option<String>,
 }
 
 async fn run(calls: &Calls, number: u64, mut frame: Reader, bytes: usize) -> Ended {
     let mut cost = 0;
-    let mut older_client = None;
     let request = frame.get::<Request>("call");
     let is_news = matches!(request, Ok(Request::Call(Call::News { .. })));
     let result = match request {
-        Ok(request) if Request::is_from_older_client(&frame) => {
-            older_client = Some(request.stored_id().unwrap_or_default().to_owned());
-            Box::pin(calls.serve_older_client(request, &mut cost)).await
-        }
+        // Such a gateway would show the edits of hidden messages to its users.
+        Ok(_) if Request::is_from_older_client(&frame) => Ok(Reply::Line(format!(
+            "ERR needs_upgrade this gateway or library does not know log format {OLDEST_SERVED_FORMAT}: upgrade it"
+        ))
+        .into()),
         Ok(request) => calls.serve(request, &mut cost).await,
         // A later version may have more calls.
         Err(_) => Err(WriteError::Invalid(LineError::Unknown).into()),
@@ -62,12 +61,11 @@ async fn run(calls: &Calls, number: u64, mut frame: Reader, bytes: usize) -> End
         cost,
         is_news,
         result,
-        older_client,
     }
 }
 
-/// Returns a response in the form of 0.5.0, which has lines for outcomes. `id` is that of the request's message.
-fn as_released(response: Response, id: &str) -> Response {
+/// Returns the outcome of `SEND` as the line that `PUBLISH` would get. `id` is that of the message.
+fn as_publish_line(response: Response, id: &str) -> Response {
     Response::Reply(match response {
         Response::Stored(stored) => Reply::Line(stored.line(id)),
         Response::Failed(Failure {
@@ -151,10 +149,7 @@ impl Responder<'_> {
             let (mut answers, leader) = (BytesMut::new(), calls.other_leader());
             while let Some(call) = ended.take() {
                 running_bytes -= call.bytes;
-                let mut response = self.response_to(call.result);
-                if let Some(id) = &call.older_client {
-                    response = as_released(response, id);
-                }
+                let response = self.response_to(call.result);
                 let answer = Answered {
                     leader: leader.clone(),
                     cost: call.cost,
@@ -179,7 +174,7 @@ impl Responder<'_> {
         let mut earlier = std::mem::take(&mut self.out);
         let mut response = self.response_to(result);
         if let Some(id) = &sent_id {
-            response = as_released(response, id);
+            response = as_publish_line(response, id);
         }
         call_lines::write_response(&response, &mut earlier);
         self.out = earlier;

@@ -5,11 +5,7 @@ use std::{pin::pin, time::Duration};
 
 use futures_util::{FutureExt as _, future::maybe_done};
 use tokio::{sync::mpsc, time::timeout};
-use wiber_broker::{
-    BegunPull, GroupRefusal, Joining, Key, Kind, Membership,
-    delivery::compat::{MemberLimits, NewGroup},
-    platform::runtime,
-};
+use wiber_broker::{BegunPull, GroupRefusal, Joining, Key, Kind, delivery::Membership, platform::runtime};
 use wiber_protocol::line::{
     self, DEFAULT_IN_FLIGHT, MAX_IN_FLIGHT, Reply, SubscribeCommand, WorkCommand, WorkReply, WorkRequest,
 };
@@ -37,8 +33,10 @@ impl Responder<'_> {
                 let joining = Joining {
                     key,
                     start: None,
-                    settings: NewGroup::default(),
-                    limits: MemberLimits::from(usize::try_from(max_in_flight).unwrap_or(1)),
+                    ack_timeout: None,
+                    max_deliveries: None,
+                    max_in_flight,
+                    limit: u64::MAX,
                     extends: true,
                     address: self.address,
                 };
@@ -51,7 +49,7 @@ impl Responder<'_> {
             }
             WorkRequest::Drain => {
                 let membership = self.membership(topic, group);
-                let drains = membership.map(|found| found.is_some_and(|membership| membership.drain()));
+                let drains = membership.map(|found| found.map(|membership| membership.drain()).is_some());
                 self.has_member_changes |= matches!(drains, Ok(true));
                 drains.map(|drains| WorkReply::Draining(drains).write(&mut self.out))
             }
@@ -124,7 +122,7 @@ impl Responder<'_> {
             .subscriptions
             .values()
             .filter_map(|of| of.membership.as_ref());
-        memberships.for_each(|(_, membership)| membership.note_ping());
+        memberships.for_each(|(_, membership)| membership.record_ping());
         Reply::Pong.write(&mut self.out);
     }
 
@@ -216,14 +214,10 @@ impl Responder<'_> {
         let joining = Joining {
             key: Key::group(command.pattern, member.group),
             start: Some(command.start),
-            settings: NewGroup {
-                ack_timeout: member.ack_timeout,
-                max_deliveries: member.max_deliveries,
-            },
-            limits: MemberLimits {
-                max_in_flight: max_in_flight.min(MAX_IN_FLIGHT) as usize,
-                limit: member.limit.unwrap_or(u64::MAX),
-            },
+            ack_timeout: member.ack_timeout,
+            max_deliveries: member.max_deliveries,
+            max_in_flight: max_in_flight.min(MAX_IN_FLIGHT).into(),
+            limit: member.limit.unwrap_or(u64::MAX),
             extends: false,
             address: self.address,
         };
@@ -266,9 +260,9 @@ impl Responder<'_> {
 
     /// Answers `NACK` by offset: releases a record that was delivered to this connection, so that it is redelivered. If
     /// that was the record's last attempt, it becomes a dead letter instead.
-    pub(super) async fn nack(&mut self, topic: &str, group: &str, offset: u64) {
+    pub(super) fn nack(&mut self, topic: &str, group: &str, offset: u64) {
         let was_held = match self.membership(topic, group) {
-            Ok(Some(membership)) => membership.nack(offset).await,
+            Ok(Some(membership)) => membership.nack(offset),
             Ok(None) => false,
             Err(error) => {
                 return refusals::write_group_refusal(

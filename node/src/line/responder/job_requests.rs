@@ -77,7 +77,7 @@ impl Responder<'_> {
     ) -> Result<Result<bool, GroupRefusal>, Disconnected> {
         let waits = match self.waits.clone() {
             Some(waits) => waits,
-            None => match self.wait(self.session.job_waits()).await? {
+            None => match self.session.job_waits() {
                 Ok(waits) => self.start_waits(waits.into()),
                 Err(refusal) => return Ok(Err(refusal)),
             },
@@ -103,7 +103,7 @@ impl Responder<'_> {
 async fn answer(session: &Session, request: JobRequest, account: Arc<Account>) -> Vec<u8> {
     let (queue, reply) = match &request {
         JobRequest::Format => {
-            let format = session.log_format().await;
+            let format = session.log_format();
             ("", format.map(JobReply::Format).map_err(Into::into))
         }
         JobRequest::Get { queue, job } => {

@@ -20,12 +20,13 @@ impl Responder<'_> {
     ) -> Result<(), Disconnected> {
         if let JobsCommand::Hold(group, ms) = command {
             self.answer_hold(&key_of(group), |member| {
-                member.auto_extend_deadlines(Duration::from_millis(ms))
+                member.start_extending_deadlines(Duration::from_millis(ms));
+                true
             });
             return Ok(());
         }
         if let JobsCommand::Taken(group) = command {
-            self.answer_hold(&key_of(group), |member| member.mark_records_received());
+            self.answer_hold(&key_of(group), |member| member.record_taken());
             return Ok(());
         }
         self.await_member_changes().await?;

@@ -1,4 +1,4 @@
-//! Answers `NEWS`, `REMOVE`, `REMOVED`, `RELAY` and `REFUSING`.
+//! Answers `REMOVE`, `REMOVED`, `RELAY` and `REFUSING`.
 
 use std::sync::Arc;
 
@@ -22,7 +22,6 @@ impl Responder<'_> {
     pub(super) async fn answer_people_command(&mut self, command: PeopleCommand) -> Result<(), Disconnected> {
         let session = self.session;
         let read = match command {
-            PeopleCommand::News(after) => self.wait(session.news(after)).await?.map(PeopleReply::News),
             PeopleCommand::Removed(people) => self
                 .wait(session.removals(&people))
                 .await?

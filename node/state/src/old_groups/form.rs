@@ -15,7 +15,6 @@ use wiber_protocol::{
 };
 
 use super::{GroupState, Groups};
-use crate::mutant::{self, Mutant};
 
 impl Groups {
     pub(crate) fn put(&self, out: &mut BytesMut) {
@@ -39,11 +38,6 @@ impl Groups {
 }
 
 fn put_state(out: &mut BytesMut, state: &GroupState) {
-    let left_out = if mutant::is_broken(Mutant::AcksNotInCheckpoint) {
-        state.done.len()
-    } else {
-        0
-    };
     put!(
         out,
         state.settings,
@@ -51,8 +45,8 @@ fn put_state(out: &mut BytesMut, state: &GroupState) {
         state.redelivered,
         state.dead_letters
     );
-    put!(out, (state.done.len() - left_out) as u64);
-    for offset in state.done.iter().skip(left_out) {
+    put!(out, state.done.len() as u64);
+    for offset in &state.done {
         put_varint(out, offset - state.next_offset);
     }
     put_varint(out, state.deliveries.len() as u64);

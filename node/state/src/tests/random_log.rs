@@ -1,6 +1,7 @@
 //! Generates a random log that switches through the log formats and exercises every part of the state. The same seed
 //! always produces the same log.
 
+mod chats;
 mod jobs;
 mod single_jobs;
 
@@ -37,6 +38,8 @@ pub(super) struct RandomLog {
     newest_format: u32,
     /// The number of job lanes that the random log uses. 0 unless the log is mostly about jobs.
     lanes: u64,
+    /// Whether the log is about conversations and rooms.
+    has_chats: bool,
     /// The group that gets most of the operations, if the random log is mostly about jobs.
     pub group: Key,
 }
@@ -91,6 +94,7 @@ impl RandomLog {
             downtime_ms: 0,
             newest_format: u32::MAX,
             lanes: 0,
+            has_chats: false,
             group: Key::group("S", "c"),
         }
     }
@@ -108,6 +112,14 @@ impl RandomLog {
         Self {
             group: Key::group("S", QUEUE_GROUP),
             ..Self::about_jobs(seed)
+        }
+    }
+
+    /// Begins a log about conversations and rooms.
+    pub(super) fn about_chats(seed: u64) -> Self {
+        Self {
+            has_chats: true,
+            ..Self::new(seed)
         }
     }
 
@@ -132,6 +144,9 @@ impl RandomLog {
     }
 
     pub(super) fn next_change(&mut self) -> Change {
+        if self.has_chats {
+            return self.change_of_chats();
+        }
         match self.state.next_index() {
             30 => Change::Upkeep(Upkeep::Limits(ClusterLimits::default())),
             130 => Change::Upkeep(Upkeep::Format(3, ClusterLimits::default())),
@@ -143,6 +158,8 @@ impl RandomLog {
             })),
             800 if self.newest_format >= 5 => Change::Upkeep(Upkeep::Format(5, ClusterLimits::default())),
             1_100 if self.newest_format >= 6 => Change::Upkeep(Upkeep::Format(6, ClusterLimits::default())),
+            1_500 if self.newest_format >= 7 => Change::Upkeep(Upkeep::Format(7, ClusterLimits::default())),
+            1_900 if self.newest_format >= 8 => Change::Upkeep(Upkeep::Format(8, ClusterLimits::default())),
             1_000 if self.group.is_queue() && self.newest_format >= 5 => {
                 Change::Upkeep(Upkeep::MaxEndedJobs(1 + self.random_below(100)))
             }
@@ -216,6 +233,10 @@ impl RandomLog {
         }
         let mut records = Vec::new();
         for _ in 0..self.random_below(6) {
+            if self.has_chats {
+                records.extend(self.record_of_chats());
+                continue;
+            }
             if self.lanes > 0 {
                 records.extend(self.records_of_jobs());
                 continue;

@@ -1,8 +1,11 @@
 //! Tests that entries of released log formats are applied exactly as their releases applied them. Otherwise a node's
 //! state would differ from that of the other nodes, and from its own state before a restart.
 //!
-//! The expected checksums come from running the same random logs on release 6999ccec. The logs pass through the log
-//! formats 1 to 4. A change of the generator must not alter these logs.
+//! The expected checksums come from running the same random logs on a release: for the formats 1 to 4, on 6999ccec.
+//! A change of the generator must not alter these logs.
+
+use bytes::BytesMut;
+use wiber_protocol::put;
 
 use super::random_log::RandomLog;
 
@@ -54,4 +57,50 @@ fn logs_about_jobs_give_the_released_outcomes_and_states() {
 fn logs_about_queues_give_the_released_outcomes_and_states_of_format_5() {
     let sum = (0..4).fold(0, |sum, seed| sum ^ checksum(RandomLog::about_queue(seed), 5));
     assert_eq!(sum, 0x0fc3_64ad);
+}
+
+/// Returns the checksum of a log of 2,500 entries. It has only encoded bytes, so no name in the code can change it.
+fn checksum_of_bytes(log: RandomLog, format: u32) -> u32 {
+    let mut log = log.up_to_format(format);
+    let mut sum = 0;
+    for _ in 0..2_500 {
+        let mut bytes = BytesMut::new();
+        put!(&mut bytes, log.step().outcomes);
+        if log.state.index.growing.is_empty() {
+            // A snapshot ends with its own CRC, so the CRC of its bytes in their order would not depend on them.
+            bytes.extend(log.state.snapshot().encode().unwrap().iter().rev());
+        }
+        sum = crc32c::crc32c_append(sum, &bytes);
+    }
+    assert_eq!(log.state.log_format(), format);
+    sum
+}
+
+/// Returns a checksum for each of the formats 6, 7 and 8. The expected ones come from release aed63070b.
+fn checksums_of_formats_6_to_8(begin: fn(u64) -> RandomLog) -> [u32; 3] {
+    [6, 7, 8].map(|format| (0..3).fold(0, |sum, seed| sum ^ checksum_of_bytes(begin(seed), format)))
+}
+
+#[test]
+fn logs_about_everything_give_the_released_bytes_of_formats_6_to_8() {
+    assert_eq!(
+        checksums_of_formats_6_to_8(RandomLog::new),
+        [0x8a22_fd06, 0xdf35_c59a, 0x027c_56a6]
+    );
+}
+
+#[test]
+fn logs_about_queues_give_the_released_bytes_of_formats_6_to_8() {
+    assert_eq!(
+        checksums_of_formats_6_to_8(RandomLog::about_queue),
+        [0xdaae_dfda, 0x9624_b0b1, 0x9e5e_8ba6]
+    );
+}
+
+#[test]
+fn logs_about_chats_give_the_released_bytes_of_formats_6_to_8() {
+    assert_eq!(
+        checksums_of_formats_6_to_8(RandomLog::about_chats),
+        [0x7c63_d072, 0x379e_ef2e, 0xa9b6_0d4d]
+    );
 }

@@ -1,7 +1,6 @@
-//! Tests a rolling upgrade: nodes of a release are replaced one by one while messages are published. A rolling
+//! Tests a rolling upgrade: nodes of the previous release are replaced one by one while messages are published. A rolling
 //! downgrade must work too, as long as the log format has not been switched.
 
-mod from_format_1;
 mod members;
 mod served;
 
@@ -11,12 +10,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
+use wiber_protocol::upkeep::{NEWEST_LOG_FORMAT, OLDEST_SERVED_FORMAT, PIN_VARIABLE};
 
 use self::{members::Members, served::FeatureRounds};
 use crate::{
     cluster::{addresses, assert_complete},
-    released::{format_2, format_3, format_4, format_5, format_6, format_7, format_8},
+    released::format_8,
     support::{NODE, TIMEOUT, cluster::Cluster, publisher::Publishers, rows::parse_rows, wait_for},
 };
 
@@ -26,19 +25,10 @@ fn released_binary() -> PathBuf {
         .into()
 }
 
-/// Returns the newest log format that the released node reads.
-fn released_format() -> u32 {
-    let format = env::var("WIBER_RELEASED_FORMAT").ok();
-    let format = format.and_then(|format| format.parse().ok());
-    format.expect("WIBER_RELEASED_FORMAT is the released node's newest log format")
-}
-
-/// Configures `count` nodes. Adds NATS ports if the released version supports NATS.
+/// Configures `count` nodes. They have NATS ports.
 fn configure_cluster(count: usize) -> Cluster {
     let cluster = Cluster::with_nodes(count);
-    if released_format() >= 2 {
-        cluster.open_nats_ports();
-    }
+    cluster.open_nats_ports();
     cluster
 }
 
@@ -130,24 +120,18 @@ fn upgrade_under_load(cluster: &mut Cluster) {
     served.check_and_add_round(cluster);
     // Add an extra index segment, which the test does not compare. Log cleaning will delete the first segment, because
     // over a third of it is deleted records from the archive.
-    if released_format() > 1 {
-        add_index_segment(cluster, "early");
-    }
+    add_index_segment(cluster, "early");
     let written = add_index_segment(cluster, "large");
-    cluster.await_log_format(released_format());
+    cluster.await_log_format(OLDEST_SERVED_FORMAT);
 
     replace_nodes(cluster, new, old, &publishers, &members);
     served.check_and_add_round(cluster);
-    // Skip the check for the first release. It cannot read the index segments of later versions, so it rebuilds them
-    // from the log.
-    if released_format() > 1 {
-        for (at, segments) in written.iter().enumerate() {
-            assert_segments_kept(cluster, at, segments);
-        }
+    for (at, segments) in written.iter().enumerate() {
+        assert_segments_kept(cluster, at, segments);
     }
 
     replace_nodes(cluster, old, new, &publishers, &members);
-    cluster.await_log_format(released_format());
+    cluster.await_log_format(OLDEST_SERVED_FORMAT);
     cluster.switch_format();
     served.check_and_add_round(cluster);
     await_messages(&publishers, 200);
@@ -170,7 +154,7 @@ fn released_and_new_nodes_carry_a_load_together() {
     cluster.stop(0);
     cluster.use_binary(released_binary());
     cluster.start_node(0);
-    if released_format() < NEWEST_LOG_FORMAT {
+    if OLDEST_SERVED_FORMAT < NEWEST_LOG_FORMAT {
         assert!(!cluster.wait_for_exit(0).success());
         cluster.await_log_line(0, &format!("format version {NEWEST_LOG_FORMAT}"));
     } else {
@@ -187,9 +171,9 @@ fn released_and_new_nodes_carry_a_load_together() {
 fn a_released_node_opens_a_cut_log_that_uses_nothing_new() {
     let mut cluster = configure_cluster(1);
     cluster.append_config("retention: { max_bytes: 1MiB }\n");
-    cluster.start_node_with(0, &["--first-log-format", &released_format().to_string()]);
-    cluster.wait_for_leader();
-    cluster.await_log_format(released_format());
+    cluster.set_variable(0, PIN_VARIABLE, &OLDEST_SERVED_FORMAT.to_string());
+    cluster.start();
+    cluster.await_log_format(OLDEST_SERVED_FORMAT);
     let mut served = FeatureRounds::default();
     served.check_and_add_round(&cluster);
     fill_index_segment(&cluster, "large");
@@ -209,55 +193,7 @@ fn a_released_node_opens_a_cut_log_that_uses_nothing_new() {
 
 #[test]
 #[ignore = "needs a released node: ./dev upgrade"]
-fn from_format_2_keys_streams_and_pending_deliveries_survive_the_upgrade() {
-    let mut cluster = Cluster::open_released_with(format_2::ARCHIVE, &released_binary());
-    upgrade_under_load(&mut cluster);
-    format_2::check_released_data(&cluster);
-}
-
-#[test]
-#[ignore = "needs a released node: ./dev upgrade"]
-fn from_format_3_running_jobs_and_parked_keys_survive_the_upgrade() {
-    let mut cluster = Cluster::open_released_with(format_3::ARCHIVE, &released_binary());
-    upgrade_under_load(&mut cluster);
-    format_3::check_released_data(&cluster);
-}
-
-#[test]
-#[ignore = "needs a released node: ./dev upgrade"]
-fn from_format_4_queues_lanes_and_schedules_survive_the_upgrade() {
-    let mut cluster = Cluster::open_released_with(format_4::ARCHIVE, &released_binary());
-    upgrade_under_load(&mut cluster);
-    format_4::check_released_data(&cluster);
-}
-
-#[test]
-#[ignore = "needs a released node: ./dev upgrade"]
-fn from_format_5_steps_children_and_unique_names_survive_the_upgrade() {
-    let mut cluster = Cluster::open_released_with(format_5::ARCHIVE, &released_binary());
-    upgrade_under_load(&mut cluster);
-    format_5::check_released_data(&cluster);
-}
-
-#[test]
-#[ignore = "needs a released node: ./dev upgrade"]
-fn from_format_6_read_markers_survive_the_upgrade() {
-    let mut cluster = Cluster::open_released_with(format_6::ARCHIVE, &released_binary());
-    upgrade_under_load(&mut cluster);
-    format_6::check_released_data(&cluster);
-}
-
-#[test]
-#[ignore = "needs a released node: ./dev upgrade"]
-fn from_format_7_rooms_blocks_and_replaced_jobs_survive_the_upgrade() {
-    let mut cluster = Cluster::open_released_with(format_7::ARCHIVE, &released_binary());
-    upgrade_under_load(&mut cluster);
-    format_7::check_released_data(&cluster);
-}
-
-#[test]
-#[ignore = "needs a released node: ./dev upgrade"]
-fn from_format_8_edits_reactions_and_settings_survive_the_upgrade() {
+fn edits_reactions_and_settings_survive_the_upgrade() {
     let mut cluster = Cluster::open_released_with(format_8::ARCHIVE, &released_binary());
     upgrade_under_load(&mut cluster);
     format_8::check_chats(&cluster);
@@ -265,11 +201,11 @@ fn from_format_8_edits_reactions_and_settings_survive_the_upgrade() {
 
 #[test]
 #[ignore = "needs a released node: ./dev upgrade"]
-fn since_format_4_a_new_cluster_with_a_released_member_begins_in_that_format() {
+fn a_new_cluster_with_a_released_member_begins_in_its_format() {
     let mut cluster = configure_cluster(3);
     (0..2).for_each(|at| cluster.start_node(at));
     cluster.use_binary(released_binary());
     cluster.start_node(2);
     cluster.publish_until_acknowledged("t", "1");
-    cluster.await_log_format(released_format());
+    cluster.await_log_format(OLDEST_SERVED_FORMAT);
 }

@@ -96,15 +96,8 @@ fn a_watch_tells_of_messages_reads_and_deletions_and_a_marker_ends_with_its_offs
 }
 
 #[test]
-fn markers_are_hidden_and_only_format_6_evicts_them() {
-    check_hidden_markers("6", "6 1 0");
-    check_hidden_markers("7", "6 0 0");
-}
-
-/// `third` is the row of the third newest conversation, whose marker is beyond the budget of format 6.
-fn check_hidden_markers(format: &str, third: &str) {
+fn markers_are_hidden_and_never_evicted() {
     let mut cluster = Cluster::with_nodes(1);
-    cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", format);
     cluster.append_config("limits: { max_tracked_records: 8 }");
     cluster.start();
     let (conn, mut live, mut later) = (&mut cluster.conn(0), cluster.conn(0), cluster.conn(0));
@@ -115,7 +108,7 @@ fn check_hidden_markers(format: &str, third: &str) {
     }
     assert_eq!(
         conversation_summaries(&conn.ask("CONVERSATIONS bob --limit 3")),
-        ["8 0 0", "7 0 0", third]
+        ["8 0 0", "7 0 0", "6 0 0"]
     );
     for key in 0..6 {
         ask_ok(conn, &format!("PUBLISH t 0 --key {key}"));

@@ -117,20 +117,6 @@ fn a_revocation_outlives_a_restart() {
 }
 
 #[test]
-fn a_revocation_does_not_switch_the_log_format_and_works_after_the_switch() {
-    let mut cluster = Cluster::with_nodes(1);
-    cluster.start_node_with(0, &["--first-log-format", "4"]);
-    cluster.publish_until_acknowledged("t", "1");
-    let mut conn = named_connection(&cluster, 0, CONNECTION_NAME);
-    conn.check_answer(&format!("REVOKE {CONNECTION_NAME}"), "OK revoked false");
-    assert!(conn.ask("PUB t x").starts_with("OK published "));
-    cluster.await_log_format(4);
-    cluster.switch_format();
-    conn.check_answer(&format!("REVOKE {CONNECTION_NAME}"), "OK revoked true");
-    conn.check_answer("PUB t x", &format!("ERR unavailable {REVOKED_REASON}"));
-}
-
-#[test]
 fn a_step_of_an_import_is_refused_once_its_repetition_has_revoked_it() {
     let cluster = start_single_node();
     cluster.publish_until_acknowledged("t", "1");

@@ -156,7 +156,7 @@ fn the_data_of_a2336d8_takes_settings_is_cleaned_and_is_restored_on_several_node
     cluster.start_node_with(0, &["--force-new-cluster"]);
     cluster.wait_for_leader();
 
-    // The second node gets a snapshot of format 2.
+    // The second node gets a snapshot.
     let cluster = restored_from(cluster, 2);
     for at in 0..2 {
         assert!(
@@ -164,7 +164,7 @@ fn the_data_of_a2336d8_takes_settings_is_cleaned_and_is_restored_on_several_node
             "the records have changed"
         );
         let start = fs::read(cluster.node_folder(at).join("log/start")).expect("a file");
-        assert_eq!(start[4], 2, "the version of the log's files");
+        assert_eq!(start[4], 8, "the version of the log's files");
     }
 }
 

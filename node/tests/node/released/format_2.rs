@@ -28,21 +28,6 @@ fn the_folders_of_df23b53e_are_kept() {
 }
 
 #[test]
-fn the_groups_and_consumers_of_df23b53e_continue_in_log_format_3() {
-    let cluster = Cluster::open_released(ARCHIVE);
-    cluster.await_answer(0, "GROUP jobs workers --set --backoff 1", "OK group_set");
-    assert_eq!(cluster.status(0).expect("a status")["log_format"], 3);
-    check_released_data(&cluster);
-}
-
-#[test]
-fn the_folders_of_df23b53e_are_kept_in_the_newest_log_format() {
-    let cluster = Cluster::open_released(ARCHIVE);
-    cluster.switch_format();
-    check_released_data(&cluster);
-}
-
-#[test]
 fn a_backup_by_df23b53e_is_restored() {
     let unpacked = unpack_released(ARCHIVE);
     check_released_data(&restored_from_file(&unpacked.path().join("backup.wiber"), 3));

@@ -19,16 +19,8 @@ pub(crate) const ARCHIVE: &str = "cb5e3030-format3.tar.xz";
 const TOPICS: usize = 29;
 
 #[test]
-fn the_folders_of_cb5e3030_are_kept_and_stay_in_their_log_format() {
+fn the_folders_of_cb5e3030_are_kept() {
     let cluster = Cluster::open_released(ARCHIVE);
-    check_released_data(&cluster);
-    cluster.await_log_format(3);
-}
-
-#[test]
-fn the_folders_of_cb5e3030_are_kept_in_the_newest_log_format() {
-    let cluster = Cluster::open_released(ARCHIVE);
-    cluster.switch_format();
     check_released_data(&cluster);
 }
 
@@ -40,9 +32,8 @@ fn a_backup_by_cb5e3030_is_restored() {
 }
 
 #[test]
-fn a_new_backup_of_the_folders_of_cb5e3030_is_restored_after_the_switch() {
+fn a_new_backup_of_the_folders_of_cb5e3030_is_restored() {
     let cluster = Cluster::open_released(ARCHIVE);
-    cluster.switch_format();
     let restored = restored_from(cluster, 3);
     check_with(&restored, &expected_json(ARCHIVE), TOPICS, acknowledge_by_offset);
 }

@@ -19,16 +19,14 @@ pub(crate) const ARCHIVE: &str = "6999ccec-format4.tar.xz";
 const TOPICS: usize = 37;
 
 #[test]
-fn the_folders_of_6999ccec_are_kept_and_stay_in_their_log_format() {
+fn the_folders_of_6999ccec_are_kept() {
     let cluster = Cluster::open_released(ARCHIVE);
     check_released_data(&cluster);
-    cluster.await_log_format(4);
 }
 
 #[test]
-fn the_folders_of_6999ccec_and_a_new_backup_are_kept_in_the_newest_log_format() {
+fn the_folders_of_6999ccec_and_a_new_backup_are_kept() {
     let cluster = Cluster::open_released(ARCHIVE);
-    cluster.switch_format();
     check_queues(&cluster, &expected_json(ARCHIVE)["answers"]);
     check_with(&restored_from(cluster, 3), ARCHIVE, TOPICS, acknowledge_by_offset);
 }

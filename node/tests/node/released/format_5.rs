@@ -19,16 +19,14 @@ pub(crate) const ARCHIVE: &str = "a80f61d9-format5.tar.xz";
 const TOPICS: usize = 43;
 
 #[test]
-fn the_folders_of_a80f61d9_are_kept_and_stay_in_their_log_format() {
+fn the_folders_of_a80f61d9_are_kept() {
     let cluster = Cluster::open_released(ARCHIVE);
     check_released_data(&cluster);
-    cluster.await_log_format(5);
 }
 
 #[test]
-fn the_folders_of_a80f61d9_and_a_new_backup_are_kept_in_the_newest_log_format() {
+fn the_folders_of_a80f61d9_and_a_new_backup_are_kept() {
     let cluster = Cluster::open_released(ARCHIVE);
-    cluster.switch_format();
     check_jobs(&cluster, ARCHIVE);
     check_restored(&restored_from(cluster, 3));
 }

@@ -19,9 +19,6 @@ const TOPICS: usize = 49;
 fn the_markers_of_75adc23c_move_into_rows_and_into_a_new_backup() {
     let cluster = Cluster::open_released(ARCHIVE);
     check_released_data(&cluster);
-    cluster.await_log_format(6);
-    cluster.switch_format();
-    check_lists(&cluster, ARCHIVE);
     wait_for("the rows of four conversations", TIMEOUT, || {
         let (_, metrics) = cluster.get(0, "/metrics")?;
         metrics.contains("\nwiber_participants 8\n").then_some(())

@@ -18,16 +18,14 @@ pub(crate) const ARCHIVE: &str = "13e8c139-format7.tar.xz";
 const TOPICS: usize = 65;
 
 #[test]
-fn the_folders_of_13e8c139_are_kept_and_stay_in_their_log_format() {
+fn the_folders_of_13e8c139_are_kept() {
     let cluster = Cluster::open_released(ARCHIVE);
     check_released_data(&cluster);
-    cluster.await_log_format(7);
 }
 
 #[test]
-fn the_folders_of_13e8c139_and_a_new_backup_are_kept_in_the_newest_log_format() {
+fn the_folders_of_13e8c139_and_a_new_backup_are_kept() {
     let cluster = Cluster::open_released(ARCHIVE);
-    cluster.switch_format();
     check_answers(&cluster);
     check_answers(&restored_from(cluster, 1));
 }

@@ -71,26 +71,40 @@ impl Cluster {
     /// Like [`Self::open_released`], with another executable for the nodes.
     #[track_caller]
     pub(crate) fn open_released_with(archive: &str, binary: &Path) -> Self {
+        let mut cluster = Self::unpack_released(archive);
+        cluster.use_binary(binary);
+        cluster.0.start();
+        cluster.await_served();
+        cluster
+    }
+
+    /// Gives the nodes the folders of an archive in `tests/released/`, without starting them.
+    #[track_caller]
+    pub(crate) fn unpack_released(archive: &str) -> Self {
         let unpacked = unpack_released(archive);
         let config = fs::read_to_string(unpacked.path().join("cluster.yaml")).expect("a configuration");
         let nodes = ClusterConfig::parse(&config, "cluster.yaml")
             .expect("a configuration")
             .nodes;
-        let mut cluster = Self::with_nodes(nodes.len());
+        let cluster = Self::with_nodes(nodes.len());
         if config.contains("nats:") {
             cluster.open_nats_ports();
         }
         let retention = config.lines().filter(|line| line.starts_with("retention:"));
         retention.for_each(|line| cluster.append_config(line));
         fs::rename(unpacked.keep(), cluster.data_root()).expect("a data root");
-        cluster.use_binary(binary);
-        cluster.0.start();
-        for at in cluster.running() {
+        cluster
+    }
+
+    /// Waits until each running node answers a strong read.
+    #[track_caller]
+    pub(crate) fn await_served(&self) {
+        self.wait_for_leader();
+        for at in self.running() {
             wait_for("the node answers a strong read", TIMEOUT, || {
-                cluster.conn(at).can_read_strongly("t").then_some(())
+                self.conn(at).can_read_strongly("t").then_some(())
             });
         }
-        cluster
     }
 
     pub(crate) fn conn(&self, at: usize) -> Conn {
@@ -129,14 +143,14 @@ impl Cluster {
         self.await_log_format(NEWEST_LOG_FORMAT);
     }
 
-    /// Waits until every running node reports this log format. The first release reports none.
+    /// Waits until every running node reports this log format.
     #[track_caller]
     pub(crate) fn await_log_format(&self, format: u32) {
         for at in self.running() {
             wait_for(
                 &format!("{} has log format {format}", node_id(at)),
                 TIMEOUT,
-                || (self.status(at)?["log_format"].as_u64().unwrap_or(1) == u64::from(format)).then_some(()),
+                || (self.status(at)?["log_format"] == format).then_some(()),
             );
         }
     }

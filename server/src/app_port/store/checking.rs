@@ -1,7 +1,6 @@
 //! Has the backend check a user's record before it is stored.
 
 use tokio::time::Instant;
-use wiber_client::calls::RequestError;
 use wiber_protocol::chat::{
     calls::Declined,
     requests::{self, Request, Response, Stored},
@@ -70,7 +69,6 @@ impl Store {
         user.account.spend_cost(cost, Instant::now());
         match first {
             Ok(stored) => Ok(Checked::Repeated(stored)),
-            Err(RequestError::OldNodes) => Err(refusal),
             Err(error)
                 if matches!(
                     error.cause(),

@@ -5,7 +5,6 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
-use wiber_client::calls::CallError;
 use wiber_protocol::{
     chat::calls::{Call, Reply},
     gateway::{Refusing, UserOutage},
@@ -22,7 +21,6 @@ const DENIED_SEND_MEMORY: Duration = Duration::from_mins(3);
 const UNAVAILABLE_AFTER: Duration = Duration::from_secs(3);
 /// The health check waits this long, which is more than an election takes.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
-const OLD_NODES: &str = "This gateway serves users only through nodes of 0.5.0 or later: upgrade the nodes.";
 const NO_MAJORITY: &str = "This gateway does not reach a majority of the nodes, or they refuse its login.";
 const NO_STATUS: &str =
     "This gateway stores no message, because it gets no status from the nodes' admin ports.";
@@ -46,7 +44,6 @@ impl Store {
         // Any strong read needs a majority, so make an arbitrary one: ask whether the user `-` was removed.
         let (call, until) = (Call::Removal("-".to_owned()), Instant::now() + READY_TIMEOUT);
         match Box::pin(self.client.call(call, until, &mut 0, Reply::removal)).await {
-            Err(CallError::OldNodes) => Err(OLD_NODES),
             Err(_) => Err(NO_MAJORITY),
             Ok(_) if self.free_capacity().is_none() => Err(NO_STATUS),
             Ok(_) if *self.app_queue.borrow() != AppQueueState::Begun => Err(NO_APP_QUEUE),
@@ -57,10 +54,10 @@ impl Store {
 
     /// Fails with the reason if it is known, without asking the nodes, that no user can connect.
     pub(crate) fn check_nodes(&self) -> Result<(), &'static str> {
-        match (self.people.has_only_old_nodes(), self.people.is_stale()) {
-            (true, _) => Err(OLD_NODES),
-            (_, true) => Err(NO_MAJORITY),
-            _ => Ok(()),
+        if self.people.is_stale() {
+            Err(NO_MAJORITY)
+        } else {
+            Ok(())
         }
     }
 

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use wiber_client::calls::RequestError;
 use wiber_protocol::chat::{
     calls::{Call, Reply},
     labels::PersonalRows,
     requests::{Deletion, Request, Response, Setting},
-    rooms::{BlockPage, MAX_PAGE, ParticipantPage, check_room},
+    rooms::{BlockPage, ParticipantPage, check_room},
 };
 
 use super::{CALL_TIMEOUT, OpenedBy, Store, caller, reading::charge_subscription};
@@ -50,39 +49,13 @@ impl Store {
         after: Option<String>,
         cost: &mut u64,
     ) -> Result<PersonalRows, Refusal> {
-        let began = Instant::now();
+        let until = Instant::now() + CALL_TIMEOUT;
         let person = user.name().to_owned();
-        let request = Request::Rows {
-            person: person.clone(),
-            after: after.clone(),
-        };
-        let place = self.place_for_call(false).await?;
-        match Box::pin(
-            self.client
-                .request_chat(request, began + CALL_TIMEOUT, cost, Response::rows),
-        )
-        .await
-        {
-            // Nodes of 0.5.0 have no settings.
-            Err(RequestError::OldNodes) => drop(place),
-            result => return result.map_err(|error| self.call_refusal(&error)),
-        }
-        let participations = self
-            .call(
-                Call::Participations { person, after },
-                began,
-                cost,
-                Reply::participations,
-            )
-            .await?;
-        let last = participations
-            .last()
-            .filter(|_| participations.len() as u64 == MAX_PAGE);
-        Ok(PersonalRows {
-            next_after: last.map(|(room, _)| room.to_string()),
-            participations,
-            settings: Vec::new(),
-        })
+        let _place = self.place_for_call(false).await?;
+        let rows = self
+            .client
+            .request_chat(Request::Rows { person, after }, until, cost, Response::rows);
+        Box::pin(rows).await.map_err(|error| self.call_refusal(&error))
     }
 
     pub(crate) async fn set(&self, user: &User, mut setting: Setting) -> Result<bool, Refusal> {
@@ -163,21 +136,13 @@ impl Store {
             return Err(Refusal::DENIED);
         }
         let caller = Some(caller(user, Right::Subscribe, &topic)?);
-        let request = match epoch {
-            Some(epoch) => Request::Delete(Deletion {
-                topic,
-                offset,
-                epoch,
-                caller,
-            }),
-            // Nodes of 0.5.0 know only this form.
-            None => Call::Delete {
-                topic,
-                offset,
-                caller,
-            }
-            .into(),
-        };
+        let epoch = epoch.unwrap_or_default();
+        let request = Request::Delete(Deletion {
+            topic,
+            offset,
+            epoch,
+            caller,
+        });
         self.change(user, request).await
     }
 

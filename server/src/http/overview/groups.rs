@@ -138,8 +138,11 @@ from_params!(GroupFilter {
     filter: text_that(super::SHORT_TEXT_RULE).unwrap_or_default(),
 });
 
-fn unsupported() -> ApiError {
-    ServiceError::Unavailable("No node gives this report: none runs, they are an older version, or the gateway’s user lacks the right.".to_owned()).into()
+pub(super) fn no_report() -> ApiError {
+    ServiceError::Unavailable(
+        "No node gives this report: none runs, or the gateway’s user lacks the right.".to_owned(),
+    )
+    .into()
 }
 
 pub(super) async fn list(
@@ -153,7 +156,7 @@ pub(super) async fn list(
     }
     let list: GroupList = fetch_report(&reports.gateway.cluster, &path, super::SCAN_TIMEOUT)
         .await?
-        .ok_or_else(unsupported)?;
+        .ok_or_else(no_report)?;
     reports.group_lists.put(
         path,
         list.clone(),
@@ -185,5 +188,5 @@ pub(super) async fn life(
     )
     .await?
     .map(Json)
-    .ok_or_else(unsupported)
+    .ok_or_else(no_report)
 }

@@ -5,15 +5,16 @@ use std::time::Duration;
 use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
 use wiber_api::{role::UserRole, words::percent_encode};
-use wiber_client::{Client, QUEUE_GROUP, ScheduleDetails, ScheduleError, SchedulePage};
+use wiber_client::{Client, ScheduleDetails, ScheduleError, SchedulePage};
 use wiber_protocol::{
-    group_report::GroupList,
-    job::JOBS_FORMAT,
     line::{check_listed_schedule_name, check_topic},
-    queue_list::{QueueList, QueueQuery, QueueRow},
+    queue_list::{QueueList, QueueQuery},
 };
 
-use super::{CACHE_US_PER_TOPIC, Reports, SHORT_TEXT_RULE, fetch_report, groups::REPORT_TIMEOUT};
+use super::{
+    CACHE_US_PER_TOPIC, Reports, SHORT_TEXT_RULE, fetch_report,
+    groups::{REPORT_TIMEOUT, no_report},
+};
 use crate::{
     http::{looking, outage::fail_fast_on_outage},
     openapi::schemas::{ScheduleName, TopicName},
@@ -44,39 +45,13 @@ pub(super) async fn list(
         if let Some((list, _)) = reports.queue_lists.get(&path) {
             return Ok(Json(list));
         }
-        let list = match fetch_report(&gateway.cluster, &path, REPORT_TIMEOUT).await? {
-            Some(list) => list,
-            None => from_listings(gateway, &query).await?,
-        };
+        let list = fetch_report(&gateway.cluster, &path, REPORT_TIMEOUT).await?;
+        let list: QueueList = list.ok_or_else(no_report)?;
         let reuse = Duration::from_micros(list.all.count * 4 * CACHE_US_PER_TOPIC);
         reports.queue_lists.put(path, list.clone(), reuse);
         Ok(Json(list))
     };
     fail_fast_on_outage(gateway, listing).await
-}
-
-/// Builds the list of queues from the listings of older nodes. These nodes report the progress of only the 100 groups
-/// with the worst problems.
-async fn from_listings(gateway: &GatewayState, query: &QueueQuery) -> Result<QueueList, ApiError> {
-    let queues = gateway.messages.running_client()?.queues().await?;
-    let path = format!("/group-list?filter={QUEUE_GROUP}");
-    let worst: GroupList = fetch_report(&gateway.cluster, &path, REPORT_TIMEOUT)
-        .await?
-        .unwrap_or_default();
-    let mut list = QueueList {
-        has_records: gateway.cluster.log_format() >= Some(JOBS_FORMAT),
-        ..QueueList::default()
-    };
-    for queue in queues {
-        let mut summaries = worst.groups.iter().map(|group| &group.summary);
-        let own = summaries.find(|of| of.topic == queue.name && of.group == QUEUE_GROUP);
-        list.add(
-            QueueRow::new(queue, own.and_then(|of| of.progress.as_deref().cloned())),
-            query,
-        );
-    }
-    list.finish(query);
-    Ok(list)
 }
 
 #[derive(JsonSchema)]
@@ -100,9 +75,8 @@ pub(super) async fn schedules(
     QueryOf(ScheduleFilter { queue, after }): QueryOf<ScheduleFilter>,
 ) -> Result<Json<SchedulePage>, ApiError> {
     let client = gateway.messages.running_client()?;
-    let has_own_names = gateway.cluster.log_format() >= Some(JOBS_FORMAT);
     let listing = async {
-        if let Some(queue) = queue.as_deref().filter(|_| has_own_names) {
+        if let Some(queue) = queue.as_deref() {
             return match client
                 .queue_schedules(queue)
                 .page(after.as_deref(), LISTED_SCHEDULES)
@@ -114,20 +88,9 @@ pub(super) async fn schedules(
                 page => Ok(page?),
             };
         }
-        let mut after = after;
-        let mut page = loop {
-            let mut page = client.schedules_page(after.as_deref(), LISTED_SCHEDULES).await?;
-            page.schedules
-                .retain(|of| queue.as_ref().is_none_or(|queue| *queue == of.topic));
-            if !page.schedules.is_empty() || page.next_after.is_none() {
-                break page;
-            }
-            after = page.next_after;
-        };
-        if has_own_names {
-            for schedule in &mut page.schedules {
-                drop_queue_from_name(client, schedule).await?;
-            }
+        let mut page = client.schedules_page(after.as_deref(), LISTED_SCHEDULES).await?;
+        for schedule in &mut page.schedules {
+            drop_queue_from_name(client, schedule).await?;
         }
         Ok(page)
     };

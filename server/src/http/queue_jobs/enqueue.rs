@@ -9,7 +9,7 @@ use serde_json::Value;
 use wiber_api::role::UserRole;
 use wiber_client::{Delay, JobOptions, NewJob, OnDuplicate, Publish, PublishOptions};
 use wiber_protocol::{
-    job::{FLOWS_FORMAT, MAX_PRIORITY},
+    job::MAX_PRIORITY,
     line::{check_id, check_key, check_name, check_topic},
 };
 
@@ -239,10 +239,9 @@ enum Added {
     },
 }
 
-/// Returns whether a user with `role` may replace only their own delayed jobs. Always false in older log formats,
-/// because some nodes might not support this restriction.
-pub(super) fn replaces_only_own(gateway: &GatewayState, role: UserRole) -> bool {
-    role < UserRole::Operate && gateway.cluster.log_format() >= Some(FLOWS_FORMAT)
+/// Returns whether a user with `role` may replace only their own delayed jobs.
+pub(super) fn replaces_only_own(role: UserRole) -> bool {
+    role < UserRole::Operate
 }
 
 async fn enqueue(
@@ -260,7 +259,7 @@ async fn enqueue(
         .messages
         .running_client()?
         .creating_queues(role == UserRole::Operate);
-    let only_own = replaces_only_own(&gateway, role);
+    let only_own = replaces_only_own(role);
     let (is_batch, jobs) = (jobs.is_some(), jobs.unwrap_or_else(|| vec![job]));
     let are_ids_made: Vec<_> = jobs.iter().map(|job| job.id.is_none()).collect();
     let jobs = jobs

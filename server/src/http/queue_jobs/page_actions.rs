@@ -155,7 +155,7 @@ async fn again(
     let mut options = JobOptions::default();
     if asked.replaces && old.unique.is_some() && !old.state.has_ended() {
         options.on_duplicate = OnDuplicate::Replace;
-        options.only_own = replaces_only_own(&gateway, role);
+        options.only_own = replaces_only_own(role);
     }
     (options.name, options.priority) = (old.name, old.priority.unwrap_or(0));
     (options.max_deliveries, options.unique) = (old.max_deliveries, old.unique);

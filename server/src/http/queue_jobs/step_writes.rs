@@ -106,7 +106,7 @@ impl FromRequestParts<GatewayState> for Handler {
             group: client.group(&queue, group).deadline(CHANGE_TIMEOUT),
             queue,
             trace,
-            only_own: replaces_only_own(gateway, *request.extensions.get().unwrap_or(&UserRole::Publish)),
+            only_own: replaces_only_own(*request.extensions.get().unwrap_or(&UserRole::Publish)),
         })
     }
 }

@@ -160,7 +160,7 @@ impl NatsConsumer {
     /// requires explicit acknowledgements, because any other policy would lose the skipped message.
     fn may_skip_unreadable(&self) -> bool {
         let is_explicit = self.with_state(|consumer| consumer.definition.ack_policy == AckPolicy::Explicit);
-        is_explicit == Some(true) && !self.is_local && self.replica.can_defer_unreadable()
+        is_explicit == Some(true) && !self.is_local
     }
 
     /// Reads the messages at `offsets` from the log. Deleted messages are left out.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use wiber_protocol::{
     record::Record,
-    rpc::{GRANTS_FRAMES, PublishOutcome, Request, Response},
+    rpc::{PublishOutcome, Request, Response},
     stream_op::{Ack, ConsumerOp, DeliveryRequest, StreamOp},
 };
 use wiber_state::{
@@ -305,9 +305,7 @@ impl Replica {
             return None;
         };
         let link = self.links.get(&member)?;
-        if link.connected()?.max_frame_version() < GRANTS_FRAMES {
-            return None;
-        }
+        link.connected()?;
         match link
             .call(Request::Grants { receiver }, Some(id), self.timings.comparison)
             .await

@@ -66,20 +66,6 @@ impl GroupRequests<'_> {
             scope,
             result: Settled::default(),
         };
-        if replica.log_format.current() < 3 {
-            // Redriving and dropping need log format 3. So first commit a `Settle` with an empty list of dead letters.
-            // This commit either switches the log to format 3, or is refused if the switch is not possible.
-            self.change_group(
-                &request.key,
-                WorkAction::Settle {
-                    redrives,
-                    scope,
-                    letters: Vec::new(),
-                },
-            )
-            .await?;
-            replica.await_read_index().await?;
-        }
         let keeps_letters = (replica.state.read().consumers.get(&request.key))
             .is_none_or(|consumer| consumer.definition.rules.has_dead_letters);
         let settled = match letters {
@@ -143,12 +129,8 @@ impl DeadLetterRequest<'_> {
                 let is_last = parked.len() < LETTERS_PER_STEP;
                 self.commit(parked).await?;
                 if is_last {
-                    // Also process the messages that a NATS consumer gave up on without writing a dead letter. That
-                    // needs log format 4. In an older format, skip them, so that this request does not trigger a format
-                    // upgrade.
-                    if self.replica.log_format.current() >= 4 {
-                        self.process_given_up(None).await?;
-                    }
+                    // Also process the messages that a NATS consumer gave up on without writing a dead letter.
+                    self.process_given_up(None).await?;
                     break;
                 }
                 self.replica.await_read_index().await?;

@@ -46,9 +46,7 @@ impl GroupRequests<'_> {
         by: Option<Declarer>,
     ) -> Result<Queue, GroupRefusal> {
         let key = Key::group(name, QUEUE_GROUP);
-        // `DeclareBy` needs log format 5. In an older format, use `Declare`, because declaring a queue must not upgrade
-        // the log to format 5.
-        let action = match by.filter(|_| self.broker.keeps_job_details()) {
+        let action = match by {
             Some(by) => WorkAction::DeclareBy(by, changes),
             None => WorkAction::Declare(changes),
         };

@@ -72,8 +72,8 @@ fn next_term_vote(replica: &Replica) -> Vote {
 /// Returns whether the member `id` can compare histories. `None` if this node is not connected to it.
 fn can_compare_with(replica: &Replica, id: RaftId) -> Option<bool> {
     let member = replica.raft.state(|state| state.member(id).cloned())?;
-    let connected = replica.links.link_to(&member).connected()?;
-    Some(can_compare(&connected))
+    replica.links.link_to(&member).connected()?;
+    Some(can_compare())
 }
 
 /// Checks a snapshot before it replaces this node's log. Fails if the snapshot contradicts a committed entry, or comes

@@ -74,9 +74,7 @@ async fn watch_member(replica: &Replica, id: RaftId, member: &Member) {
         // runs at its address. Both states can last for days. On a slow link, quick retries would also take bandwidth
         // from the new node as it copies the log.
         let is_replaced = || {
-            let found = link
-                .connected()
-                .and_then(|connected| Some(connected.hello.as_ref()?.raft_id));
+            let found = link.connected().map(|connected| connected.hello.raft_id);
             found.is_some_and(|found| found != id)
         };
         let next =
@@ -107,7 +105,7 @@ async fn compare_and_record(replica: &Replica, link: &Link, id: RaftId) -> Resul
         return Ok(());
     };
     let histories = &replica.histories;
-    let (committed, agreement) = if can_compare(&connected) {
+    let (committed, agreement) = if can_compare() {
         compare(replica, link, id).await?
     } else {
         let unknown = LogAgreement::Same { up_to: None };
@@ -281,7 +279,7 @@ async fn request_marks(
 pub(super) async fn fetch_mark(replica: &Replica, id: RaftId, at: LogId) -> Option<Mark> {
     let member = replica.raft.state(|state| state.member(id).cloned())?;
     let link = replica.links.link_to(&member);
-    link.connected().filter(|connected| can_compare(connected))?;
+    link.connected().filter(|_| can_compare())?;
     let reply = request_marks(replica, &link, id, vec![at.index]).await.ok()?;
     let marks = reply.marks.iter().flatten();
     let mut complete = marks.filter(|mark| mark.log_id == at && mark.from != NO_HASH);

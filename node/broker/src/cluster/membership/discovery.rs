@@ -22,7 +22,7 @@ use wiber_folder::identity::IdentityError;
 use wiber_protocol::{
     ids::{ClusterId, RaftId},
     membership::{Member, Membership},
-    rpc::{FOUND_FRAMES, FormedCluster, JoinReply, JoinRequest, ProbeReply, ProbeRequest, Request, Response},
+    rpc::{FormedCluster, JoinReply, JoinRequest, ProbeReply, ProbeRequest, Request, Response},
     status::Formation,
 };
 use wiber_state::mutant::{self, Mutant};
@@ -214,10 +214,7 @@ impl Discovery {
         let others = members.filter(|member| member.name != self.own.name);
         join_all(others.map(|member| async move {
             let link = self.links.link_to(member);
-            let is_understood = link
-                .connected()
-                .is_some_and(|connected| connected.max_frame_version() >= FOUND_FRAMES);
-            if is_understood
+            if link.connected().is_some()
                 && !mutant::is_broken(Mutant::ClusterNotAnnounced)
                 && let Err(error) = link
                     .call(Request::Found(formed.clone()), None, CALL_TIMEOUT)

@@ -12,7 +12,7 @@ use wiber_protocol::{
     ids::RaftId,
     members::Change,
     membership::Member,
-    rpc::{JoinReply, JoinRequest, MISSING_BACKUPS_FRAMES, Request},
+    rpc::{JoinReply, JoinRequest, Request},
 };
 
 use super::{
@@ -228,19 +228,12 @@ async fn tell_missing_backups(replica: &Replica, id: RaftId, member: &Member) ->
     let [continuous, file] = replica.backups.missing_kinds();
     if continuous || file {
         let link = replica.links.get(member).context(CONNECTION_LOST_TEXT)?;
-        if link
-            .connected()
-            .context(CONNECTION_LOST_TEXT)?
-            .max_frame_version()
-            >= MISSING_BACKUPS_FRAMES
-        {
-            link.call(
-                Request::MissingBackups { continuous, file },
-                Some(id),
-                CATCH_UP_TIMEOUT,
-            )
-            .await?;
-        }
+        link.call(
+            Request::MissingBackups { continuous, file },
+            Some(id),
+            CATCH_UP_TIMEOUT,
+        )
+        .await?;
     }
     Ok(())
 }

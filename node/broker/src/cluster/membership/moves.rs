@@ -86,7 +86,7 @@ fn address_of(replica: &Replica, own: &Member, id: RaftId, stored: &Member) -> O
         return Some(own.clone());
     }
     let connected = replica.links.get(stored)?.connected()?;
-    let is_member = connected.hello.as_ref().is_some_and(|hello| hello.raft_id == id);
+    let is_member = connected.hello.raft_id == id;
     is_member.then(|| connected.address.clone())
 }
 

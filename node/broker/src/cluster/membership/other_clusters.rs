@@ -92,7 +92,7 @@ impl OtherClusters {
         };
         let found = links.iter().filter_map(|link| {
             let connected = link.connected()?;
-            let hello = connected.hello.as_ref()?;
+            let hello = &connected.hello;
             // Count a member as part of this cluster even if its `Hello` names no cluster. The `Hello` was sent when
             // the connection was opened, so it is outdated if the node has joined the cluster since.
             let is_member = self

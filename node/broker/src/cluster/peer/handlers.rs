@@ -198,14 +198,6 @@ impl Handlers {
             Request::ReadIndex | Request::FollowersRead { .. } => {
                 Ok(Response::ReadIndex(read_index(replica).await))
             }
-            Request::DiskSpace { refuses_records } => {
-                let report = replica
-                    .disk_space
-                    .answer_disk_poll(from, refuses_records, replica.timings);
-                Ok(Response::DiskSpace {
-                    spare_bytes: report.spare_bytes,
-                })
-            }
             Request::DiskReport { spends_reserve } => Ok(Response::DiskReport(
                 replica
                     .disk_space
@@ -294,7 +286,7 @@ async fn reserve_snapshot_space(replica: &Replica, size_bytes: u64, may_borrow: 
 async fn find_duplicate_process(replica: &Replica, hello: &Hello) -> Option<Member> {
     let link = replica.links.get(&hello.member)?;
     let connected = link.connected()?;
-    let known = connected.hello.as_ref()?;
+    let known = &connected.hello;
     if known.raft_id != hello.raft_id || known.run == hello.run {
         return None;
     }

@@ -4,19 +4,16 @@
 //!
 //! Requests for another cluster or another Raft id are refused, and do not advance the Lamport clock. They can arrive
 //! after this node's data folder was replaced, when peers still use its old ids. Discovery requests and hellos are
-//! exempt from this check.
+//! exempt from this check. A connection begins with a hello, and a version that is too old gets no other answer.
 
-use std::sync::{
-    Arc, OnceLock,
-    atomic::{AtomicU32, Ordering::Relaxed},
-};
+use std::sync::{Arc, OnceLock, atomic::Ordering::Relaxed};
 
 use futures_util::{SinkExt, StreamExt};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use wiber_protocol::{
     event::{EventKind, Leg, RpcKind},
     ids::RaftId,
-    rpc::{Body, Frame, Header, READERS_FRAMES, Request, Response},
+    rpc::{Body, Frame, Header, Request, Response},
 };
 use wiber_state::mutant::{self, Mutant};
 
@@ -25,7 +22,7 @@ use super::{
     appends,
 };
 use crate::{
-    cluster::peer::{compat, handlers},
+    cluster::peer::handlers,
     platform::transport::{Connection, FramesIn, FramesOut},
     replica::ReplicaCell,
     rpc::{
@@ -56,16 +53,9 @@ pub(crate) struct Server {
 /// Serves one peer's connection until it ends. Returns why it ended.
 pub(crate) async fn serve_connection(connection: Connection, server: Arc<Server>) -> String {
     let (answers, queue) = mpsc::channel(QUEUED_ANSWERS);
-    let peer_frames = AtomicU32::new(1);
-    let writer = write_answers(connection.frames_out, queue, server.clone(), &peer_frames);
+    let writer = write_answers(connection.frames_out, queue, server.clone());
     let (answers, first) = (AnswerQueue(answers), OnceLock::new());
-    let reader = read_requests(
-        connection.frames_in,
-        answers.clone(),
-        server.clone(),
-        &first,
-        &peer_frames,
-    );
+    let reader = read_requests(connection.frames_in, answers.clone(), server.clone(), &first);
     tokio::select! {
         biased;
         reason = reader => reason,
@@ -118,13 +108,13 @@ async fn read_requests(
     answers: AnswerQueue,
     server: Arc<Server>,
     first: &OnceLock<Header>,
-    peer_frames: &AtomicU32,
 ) -> String {
     let slots = Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS));
     // Passes appends to the engine. Dropping the queue tells the engine that no more appends will come.
     let mut append_queue = None;
     let mut registered: Option<InboundConnection> = None;
-    let mut peer_format = None;
+    // Why the peer's version is refused. `None` before its `Hello`.
+    let mut version_refusal: Option<Option<String>> = None;
     loop {
         let frame = match input.next().await {
             None => return "the peer closed the connection".to_owned(),
@@ -142,7 +132,21 @@ async fn read_requests(
         };
         let header = frame.header;
         let kind = request.kind();
-        if let Some(reason) = refusal(&header, &request, &server) {
+        let outdated = match (&request, &version_refusal) {
+            // An older node would exit on a refused `Hello`, although it may still be part of a majority.
+            (Request::Hello(hello), _) => {
+                server
+                    .local
+                    .peer_formats
+                    .record_max_format(header.from, hello.max_format);
+                version_refusal = Some(hello.max_format.refusal(&hello.member.name));
+                None
+            }
+            (_, Some(refusal)) => refusal.clone(),
+            // The previous release omits its `Hello` after two broken connections, and says it on the next one.
+            (_, None) => return "the peer has not named its version".to_owned(),
+        };
+        if let Some(reason) = outdated.or_else(|| refusal(&header, &request, &server)) {
             crate::observe::counters::increment(&server.local.counters.rpc_refused);
             let refused = Response::Refused(reason);
             if answers.send(header, kind, refused).await.is_none() {
@@ -158,15 +162,6 @@ async fn read_requests(
             first.get_or_init(|| header);
         }
         record_request(&header, &request, &server);
-        if let Request::Hello(hello) = &request {
-            peer_format = Some(hello.max_format);
-            peer_frames.store(hello.frames, Relaxed);
-        }
-        // Remember the newest log format that the peer supports, from its `Hello`. Repeat that on each `History`
-        // request, because broken connections can make this node mistake the peer for an older version.
-        if let (Request::Hello(_) | Request::History(_), Some(max)) = (&request, peer_format) {
-            server.local.peer_formats.record_max_format(header.from, max);
-        }
         match request {
             request if is_for_hung_disk(&request, &server) => {
                 let response = match request {
@@ -196,9 +191,8 @@ async fn read_requests(
                     header.traced,
                 );
                 let answers = answers.clone();
-                let peer_frames = peer_frames.load(Relaxed);
                 crate::platform::runtime::spawn(async move {
-                    let response = Response::Forward(compat::readable_reply(wait.await, peer_frames));
+                    let response = Response::Forward(wait.await);
                     answers.send(header, kind, response).await;
                 });
             }
@@ -292,16 +286,11 @@ fn record_request(header: &Header, request: &Request, server: &Server) {
     }
 }
 
-async fn write_answers(
-    mut out: FramesOut,
-    mut queue: mpsc::Receiver<Answer>,
-    server: Arc<Server>,
-    peer_frames: &AtomicU32,
-) -> String {
+async fn write_answers(mut out: FramesOut, mut queue: mpsc::Receiver<Answer>, server: Arc<Server>) -> String {
     while let Some(answer) = queue.recv().await {
         let mut next = Some(answer);
         while let Some(answer) = next {
-            let frame = answer_frame(answer, &server, peer_frames.load(Relaxed));
+            let frame = answer_frame(answer, &server);
             if let Err(error) = out.feed(frame.encode()).await {
                 return error.to_string();
             }
@@ -314,7 +303,7 @@ async fn write_answers(
     "the connection is over".to_owned()
 }
 
-fn answer_frame(answer: Answer, server: &Server, peer_frames: u32) -> Frame {
+fn answer_frame(answer: Answer, server: &Server) -> Frame {
     let Answer {
         request,
         kind,
@@ -323,7 +312,6 @@ fn answer_frame(answer: Answer, server: &Server, peer_frames: u32) -> Frame {
     let local = &server.local;
     let mut header = local.header(Some(request.from), request.rpc_id, request.traced);
     header.has_no_readers = kind == RpcKind::Append
-        && peer_frames >= READERS_FRAMES
         // NATS clients count as readers: their publishes are routed by this node's streams, which must be current.
         && local.counters.nats_connections_open.load(Relaxed) == 0
         && server.replica.get().is_some_and(|replica| !replica.has_readers());

@@ -146,7 +146,7 @@ fn last_resort_advice(from: u64, answers: &Answers) -> String {
 /// entry that the truncation would delete.
 fn may_cut(damage: &Damage, answers: &Answers) -> bool {
     let committed = damage.committed.map(|(term, index)| LogId { term, index });
-    let have_all_answered = answers.silent.is_empty() && !answers.has_older && answers.last.is_some();
+    let have_all_answered = answers.silent.is_empty() && answers.last.is_some();
     (answers.has_leader || have_all_answered) && answers.last >= committed
 }
 

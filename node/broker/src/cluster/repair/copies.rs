@@ -8,7 +8,7 @@ use wiber_protocol::{
     entry::Entry,
     ids::LogId,
     membership::Member,
-    rpc::{EntriesReply, HistoryRequest, REPAIR_FRAMES, Request, Response},
+    rpc::{EntriesReply, HistoryRequest, Request, Response},
 };
 use wiber_storage::{Disk, Gap, LogOptions, Patch, Stamp, StoredEntry};
 
@@ -26,8 +26,6 @@ use crate::{
 pub(super) struct Answers {
     /// The nodes that did not answer. They might still have a copy.
     pub(super) silent: Vec<String>,
-    /// Whether some node's version is too old to send copies.
-    pub(super) has_older: bool,
     /// Whether one of the answering nodes is the leader, which has all committed entries.
     pub(super) has_leader: bool,
     /// The newest log entry that any of the answering nodes has.
@@ -54,7 +52,6 @@ impl Answers {
 enum CopyAnswer {
     Patch(Box<Patch>),
     Lacks(EntriesReply),
-    Older,
     Silent,
 }
 
@@ -80,7 +77,6 @@ pub(super) async fn find_intact_copy(
                     (answers.last, answers.longest) = (reply.last, Some(name));
                 }
             }
-            CopyAnswer::Older => answers.has_older = true,
             CopyAnswer::Silent => answers.silent.push(name),
         }
     }
@@ -92,19 +88,14 @@ async fn request_copy(link: &Link, gap: Option<&Gap>, timings: &Timings) -> Copy
     let Some(connected) = link.connected() else {
         return CopyAnswer::Silent;
     };
-    let Some(hello) = connected
-        .hello
-        .as_ref()
-        .filter(|hello| hello.frames >= REPAIR_FRAMES)
-    else {
-        return CopyAnswer::Older;
-    };
     let Range { start, end } = gap.map_or(0..0, Gap::entries);
     let (mut entries, mut bytes) = (Vec::new(), 0);
     loop {
         let from = start + entries.len() as u64;
         let request = Request::Entries { from, to: end };
-        let Ok(Response::Entries(mut reply)) = link.transfer(request, hello.raft_id, timings.append).await
+        let Ok(Response::Entries(mut reply)) = link
+            .transfer(request, connected.hello.raft_id, timings.append)
+            .await
         else {
             return CopyAnswer::Silent;
         };
@@ -128,7 +119,7 @@ async fn request_copy(link: &Link, gap: Option<&Gap>, timings: &Timings) -> Copy
             };
             if let Some(index) = gap.needs_hash_at() {
                 let request = Request::History(HistoryRequest { at: vec![index] });
-                let asked = link.call(request, Some(hello.raft_id), timings.append);
+                let asked = link.call(request, Some(connected.hello.raft_id), timings.append);
                 let Ok(Response::History(history)) = asked.await else {
                     return CopyAnswer::Silent;
                 };

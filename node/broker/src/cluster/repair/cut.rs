@@ -13,7 +13,7 @@ use wiber_folder::data_dir::{CUT_SNAPSHOT_FILE, REBUILD_ADVICE};
 use wiber_protocol::{
     ids::{LogId, RaftId},
     membership::Member,
-    rpc::{CUT_FRAMES, Request, Response},
+    rpc::{Request, Response},
 };
 use wiber_state::{Checkpoint, Snapshot};
 use wiber_storage::{Log, Recovered};
@@ -36,16 +36,10 @@ struct FetchedSnapshot {
     bytes: Bytes,
 }
 
-/// Downloads and verifies the member's snapshot. Returns `None` if the member does not answer, runs a version too old
-/// for this request, or has no intact snapshot.
+/// Downloads and verifies the member's snapshot. Returns `None` if the member does not answer, or has no intact snapshot.
 async fn fetch_snapshot(links: &Links, member: &Member, timings: &Timings) -> Option<FetchedSnapshot> {
     let link = links.link_to(member);
-    let target = link
-        .connected()?
-        .hello
-        .as_ref()
-        .filter(|hello| hello.frames >= CUT_FRAMES)?
-        .raft_id;
+    let target = link.connected()?.hello.raft_id;
     let mut bytes = BytesMut::new();
     loop {
         let request = Request::Cut {

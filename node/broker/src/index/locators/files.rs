@@ -8,15 +8,13 @@ use std::{
 };
 
 use wiber_folder::atomic_file::{error_with_path, sync_dir};
-use wiber_protocol::upkeep::HISTORY_FORMAT;
 use wiber_storage::FramePosition;
 
 use super::{Coverage, Locator, sorted::Store};
 use crate::index::{Damage, Index};
 
 const SUFFIX: &str = ".locator";
-/// Before log format 8, a node can go back to a release that would keep a locator beyond an erasure. Such a release
-/// deletes the files with this suffix at its start.
+/// The locators that were written before the switch to log format 8 have this suffix.
 const EARLY_SUFFIX: &str = ".locator.tmp";
 const DRAFT_SUFFIX: &str = ".locator.new.tmp";
 
@@ -38,8 +36,7 @@ impl Index {
     }
 
     pub(super) fn locator_path(&self, coverage: &Coverage) -> PathBuf {
-        let is_early = self.log.version() < HISTORY_FORMAT;
-        self.path_with(coverage, if is_early { EARLY_SUFFIX } else { SUFFIX })
+        self.path_with(coverage, SUFFIX)
     }
 
     pub(super) fn locator_draft_path(&self, coverage: &Coverage) -> PathBuf {

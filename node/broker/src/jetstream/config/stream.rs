@@ -206,10 +206,8 @@ impl StreamConfig {
     }
 
     /// Builds the operation that stores this configuration. `replaces` is the stream's current revision, or 0 for a new
-    /// stream.
-    ///
-    /// `is_open` is true if the cluster can use log format 3. A new stream then uses cluster time to enforce `max_age`.
-    pub(crate) fn define_op(&self, replaces: u64, is_open: bool) -> StreamOp {
+    /// stream, which uses cluster time to enforce `max_age`.
+    pub(crate) fn define_op(&self, replaces: u64) -> StreamOp {
         let description = &self.description[..self.description.floor_char_boundary(MAX_DESCRIPTION_BYTES)];
         StreamOp::Define {
             definition: StreamDefinition {
@@ -219,7 +217,7 @@ impl StreamConfig {
                 refuses_full_subjects: self.discard_new_per_subject,
                 is_sealed: self.sealed,
                 is_work_queue: self.retention == Retention::WorkQueue,
-                rules: self.rules(is_open && replaces == 0),
+                rules: self.rules(replaces == 0),
                 config: json!(self).to_string(),
             },
             settings: TopicSettings {

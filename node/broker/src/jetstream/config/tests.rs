@@ -51,7 +51,7 @@ fn a_stored_configuration_equals_the_same_request_until_the_topic_changes() {
     let config = stream(json!({"max_age": 1_000_000_001, "max_msgs": 5, "metadata": {"empty": ""}})).unwrap();
     let StreamOp::Define {
         definition, settings, ..
-    } = config.define_op(0, true)
+    } = config.define_op(0)
     else {
         panic!("no definition");
     };

@@ -1,8 +1,4 @@
 //! The handshake between two nodes: each sends its identity and the frame versions that it can read.
-//!
-//! Wiber's first release has no handshake, and closes the connection when it receives [`Request::Hello`]. So if a peer
-//! closes two connections in a row without answering, this node assumes that the peer runs that release. It then opens
-//! a third connection and skips the handshake.
 
 use std::io;
 
@@ -18,27 +14,27 @@ use crate::{
     rpc::local_node::LocalNode,
 };
 
-/// After a peer has closed this many connections in a row without answering, assume that it does not support
-/// [`Request::Hello`].
-const UNANSWERED_HELLOS: u32 = 2;
-
-/// Connects to the node at `address`. Returns the connection and the peer's `Hello`, which is `None` if the peer is too
-/// old for the handshake. Fails if the peer's name is not `address.name`.
+/// Connects to the node at `address`, and returns the connection and the peer's `Hello`. Fails if the peer's name is not
+/// `address.name`, or if its version is too old.
 pub(super) async fn connect(
     transport: &dyn Transport,
     address: &Member,
     local: &LocalNode,
-) -> io::Result<(Connection, Option<Hello>)> {
-    for _ in 0..UNANSWERED_HELLOS {
-        let mut connection = open(transport, address, local).await?;
-        if let Some(hello) = say_hello(&mut connection, address, local).await? {
-            local
-                .peer_formats
-                .record_max_format(hello.raft_id, hello.max_format);
-            return Ok((connection, Some(hello)));
-        }
+) -> io::Result<(Connection, Hello)> {
+    let mut connection = open(transport, address, local).await?;
+    let hello = say_hello(&mut connection, address, local).await?.ok_or_else(|| {
+        io::Error::other(format!(
+            "{} has closed the connection: it is stopping, or reads only log format 1 and must be upgraded",
+            address.name
+        ))
+    })?;
+    local
+        .peer_formats
+        .record_max_format(hello.raft_id, hello.max_format);
+    match hello.max_format.refusal(&address.name) {
+        Some(reason) => Err(io::Error::other(reason)),
+        None => Ok((connection, hello)),
     }
-    Ok((open(transport, address, local).await?, None))
 }
 
 async fn open(transport: &dyn Transport, address: &Member, local: &LocalNode) -> io::Result<Connection> {

@@ -254,14 +254,6 @@ fn register_and_frame_request(
 
 async fn read_answers(mut input: FramesIn, shared: Arc<LinkState>, local: Arc<LocalNode>) -> String {
     let mut heard_us = local.clock.monotonic_us();
-    // A peer that sent no handshake (`Hello`) either runs an old version or is shutting down. An old version answers
-    // requests, and a peer that is shutting down does not. So record the peer as an old version only after its first
-    // answer.
-    let mut without_hello = shared
-        .connected
-        .lock()
-        .clone()
-        .filter(|connected| connected.hello.is_none());
     loop {
         let frame = match timeout(SILENCE_CHECK, input.next()).await {
             Err(_) if !is_silent(&shared, &local, heard_us) => continue,
@@ -274,11 +266,6 @@ async fn read_answers(mut input: FramesIn, shared: Arc<LinkState>, local: Arc<Lo
             },
         };
         heard_us = local.clock.monotonic_us();
-        if let Some(connected) = without_hello.take() {
-            local
-                .peer_formats
-                .record_max_format(frame.header.from, connected.max_format());
-        }
         let Body::Response(response) = frame.body else {
             return "the peer sent a request instead of an answer".to_owned();
         };

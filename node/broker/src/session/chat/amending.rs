@@ -10,9 +10,7 @@ use wiber_protocol::{
     chat::{
         calls::{Call, Declined, NewMessage, Position},
         conversation::side_of,
-        message::{
-            AMENDMENTS_FORMAT, Envelope, Event, EventKind, MAX_KEYS_OF_MESSAGE, MAX_KEYS_OF_PERSON, Reacted,
-        },
+        message::{Envelope, Event, EventKind, MAX_KEYS_OF_MESSAGE, MAX_KEYS_OF_PERSON, Reacted},
         op::{AmendmentCheck, HEADER_SENDER},
         requests::{Action, Amendment, Request, Stored},
         rooms::Access,
@@ -91,9 +89,7 @@ impl Calls {
     pub(super) async fn amend(&self, asked: &Amendment, cost: &mut u64) -> Result<Stored, CallError> {
         let amending = async {
             self.session.check_reader(&asked.channel)?;
-            let replica = self
-                .replica_in_format(AMENDMENTS_FORMAT, Declined::NeedsAmendments)
-                .await?;
+            let replica = self.replica()?;
             let _turn = self.turn_to_react(asked).await?;
             for attempt in 0..MAX_WRITE_ATTEMPTS {
                 let is_current = attempt > 0;

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use wiber_protocol::{
     chat::{
         calls::Declined,
-        op::{ChatChange, ChatOp, ChatOutcome, HEADER_QUIET, HISTORY_FORMAT},
+        op::{ChatChange, ChatOp, ChatOutcome, HEADER_QUIET},
         update::ChatUpdate,
     },
     job::JobOptions,
@@ -22,7 +22,7 @@ use wiber_state::State;
 
 use self::due::{Announcement, collect};
 use super::{CallError, Calls, hidden::outcomes_of, rooms::refusal};
-use crate::{delivery::released_results::JSON_CONTENT_TYPE, rights::SubjectUse, session::AccessError};
+use crate::{delivery::results_topic::JSON_CONTENT_TYPE, rights::SubjectUse, session::AccessError};
 
 /// How long a call waits for a message, and then for another gateway's call. Together they stay well below the time after
 /// which a gateway gives up the connection that its users share.
@@ -34,16 +34,9 @@ impl Calls {
     pub(super) async fn announce_events(&self, queue: &str, limit: u64) -> Result<bool, CallError> {
         self.session.rights.check_follow(">")?;
         self.session.authorize(SubjectUse::publish(queue, None)).await?;
-        // A gateway's first call must see the format of a new cluster, or its first messages would get no events.
-        if limit == 0 {
-            match self.replica_with_updates().await {
-                Ok(_) | Err(CallError::Declined(Declined::NeedsUpdates)) => {}
-                Err(error) => return Err(error),
-            }
-        }
         let replica = self.replica()?;
         let has_events = |state: &State| state.app_queues.has_events(queue);
-        if replica.log_format.current() >= HISTORY_FORMAT && !has_events(&replica.state.read()) {
+        if !has_events(&replica.state.read()) {
             self.update(queue, ChatUpdate::AnnounceEvents, has_events).await?;
         }
         self.announce(queue, limit).await
@@ -53,7 +46,6 @@ impl Calls {
     pub(super) async fn announce(&self, queue: &str, limit: u64) -> Result<bool, CallError> {
         self.session.rights.check_follow(">")?;
         self.session.authorize(SubjectUse::publish(queue, None)).await?;
-        self.replica_with_rooms().await?;
         let replica = self.session.confirmed_replica().await?;
         let mut changes = replica.watermarks.conversations.changed.subscribe();
         let is_ready = |state: &State| state.app_queues.contains(queue) && state.is_queue(queue);

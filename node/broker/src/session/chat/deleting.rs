@@ -7,7 +7,7 @@ use wiber_protocol::{
     chat::{
         calls::Declined,
         message::{Envelope, Event, EventKind},
-        op::{ChatOp, ChatOutcome, HEADER_QUIET, HISTORY_FORMAT, NOTICE_ID_HEX_DIGITS, NOTICE_ID_PREFIX},
+        op::{ChatOp, ChatOutcome, HEADER_QUIET, NOTICE_ID_HEX_DIGITS, NOTICE_ID_PREFIX},
         requests::Deletion,
         rooms::Access,
         update::ChatRole,
@@ -56,7 +56,6 @@ impl Calls {
         let offset = asked.offset;
         let caller = asked.caller.as_ref();
         let deleting = async {
-            self.replica_with_rooms().await?;
             let replica = self.session.strong_replica().await?;
             let (created, extent) = {
                 let state = replica.state.read();
@@ -92,8 +91,7 @@ impl Calls {
                 return Err(Declined::NoSuchMessage.into());
             }
             let mut notice = self.notice(&message, created);
-            if replica.log_format.current() >= HISTORY_FORMAT && message.record.header(HEADER_QUIET).is_none()
-            {
+            if message.record.header(HEADER_QUIET).is_none() {
                 notice.extras.get_or_insert_default().chat_role = Some(Box::new(ChatRole::DeletesLine));
             }
             Ok(count_notices(self.session.commit_change(&replica, vec![notice]).await?)? > 0)

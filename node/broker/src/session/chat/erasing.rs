@@ -1,7 +1,6 @@
 //! Takes a person out of all rooms and blocks, and deletes what they wrote in rooms, in steps.
 //!
-//! From log format 8 on, one notice deletes all messages that a step has found, so that an erasure fits the reserve of a
-//! full disk. Before that, each message gets its own notice.
+//! One notice deletes all messages that a step has found, so that an erasure fits the reserve of a full disk.
 
 use std::{ops::ControlFlow, time::Duration};
 
@@ -9,12 +8,11 @@ use tokio::time::Instant;
 use wiber_protocol::{
     chat::{
         message::{Envelope, Event, EventKind, Reacted},
-        op::{AmendmentCheck, ChatChange, ChatOutcome, Erasure, HEADER_ERASED, PARTICIPANTS_FORMAT},
+        op::{AmendmentCheck, ChatChange, ChatOutcome, Erasure, HEADER_ERASED},
         rooms::Erased,
     },
     record::Record,
     rpc::PublishOutcome,
-    upkeep::HISTORY_FORMAT,
 };
 use wiber_state::{Committed, Query, Rooms, Start, mutant};
 
@@ -29,12 +27,12 @@ const STEP_TIME: Duration = Duration::from_millis(250);
 const MIN_COST_PER_STEP: u64 = 8_192;
 /// One step deletes at most this many messages. That bounds the work of `apply`.
 const MESSAGES_PER_STEP: usize = 32_768;
-/// The same before log format 8. It also limits the reactions that a step takes back one by one.
-const NOTICES_PER_STEP: usize = 256;
+/// One step takes back at most this many reactions one by one.
+const REACTIONS_PER_STEP: usize = 256;
 
 /// The messages of a person that one step has found in a room.
 struct Found {
-    /// Only the newest message, if one notice is to delete all.
+    /// Only the newest message, whose notice deletes all.
     messages: Vec<Committed>,
     /// The offsets of the older messages, which get no notice of their own.
     earlier: Vec<u64>,
@@ -47,13 +45,10 @@ struct Found {
 }
 
 async fn find_messages(replica: &Replica, query: Query<'_>, person: &str) -> Result<Found, CallError> {
-    let has_one_notice = replica.log_format.current() >= HISTORY_FORMAT;
     let most = if mutant::has_tiny_steps() {
         3
-    } else if has_one_notice {
-        MESSAGES_PER_STEP
     } else {
-        NOTICES_PER_STEP
+        MESSAGES_PER_STEP
     };
     let until = Instant::now() + STEP_TIME;
     let mut found = Found {
@@ -73,12 +68,12 @@ async fn find_messages(replica: &Replica, query: Query<'_>, person: &str) -> Res
                 found.amendments += 1;
                 let reacted = Reacted::from_body(&message.record.body)
                     .filter(|reacted| reacted.on && event.kind == EventKind::Reacted);
-                let reacted = reacted.filter(|_| found.reactions.len() < NOTICES_PER_STEP);
+                let reacted = reacted.filter(|_| found.reactions.len() < REACTIONS_PER_STEP);
                 found
                     .reactions
                     .extend(reacted.map(|reacted| (offset, event.target, reacted.key)));
             }
-            if has_one_notice && let Some(older) = found.messages.pop() {
+            if let Some(older) = found.messages.pop() {
                 found.earlier.push(older.offset);
             }
             // The body would keep its whole log entry in memory.
@@ -122,11 +117,10 @@ impl Calls {
             loop {
                 let replica = self.session.strong_replica().await?;
                 // The survey comes first, because another erasure's survey can add rooms of this person.
-                erased.more = replica.log_format.current() >= PARTICIPANTS_FORMAT
-                    && (self.erase_some_rows(&replica, person, &mut erased).await?
-                        || messages
-                            && (self.survey_some(&replica, &mut surveyed).await?
-                                || self.erase_some_messages(&replica, person, &mut erased).await?));
+                erased.more = self.erase_some_rows(&replica, person, &mut erased).await?
+                    || messages
+                        && (self.survey_some(&replica, &mut surveyed).await?
+                            || self.erase_some_messages(&replica, person, &mut erased).await?);
                 if !erased.more || Instant::now() >= until {
                     return Ok(erased);
                 }

@@ -88,7 +88,6 @@ impl Calls {
 
     async fn export_page(&self, person: Option<&str>, after: Option<&str>) -> Result<ExportPage, CallError> {
         self.session.rights.check_follow(">")?;
-        self.replica_with_updates().await?;
         let mut cursor = match after {
             Some(text) => serde_json::from_str(text).map_err(|_| Declined::BadCursor)?,
             None => Cursor::Chats { after: String::new() },

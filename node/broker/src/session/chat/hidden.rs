@@ -3,7 +3,6 @@
 //! late or repeated write cannot undo a newer write.
 
 use wiber_protocol::{
-    chat::conversation::MARKERS_FORMAT,
     record::{Extras, Record},
     rpc::PublishOutcome,
     settings::TopicPolicy,
@@ -120,15 +119,12 @@ impl Session {
         topic: &HiddenTopic,
         writes: Vec<KeyWrite>,
     ) -> Result<bool, NotStored> {
-        if replica.log_format.current() < MARKERS_FORMAT {
-            return Err(NotStored::Refused(self.format_refusal(MARKERS_FORMAT)));
-        }
         let stamper = self.broker.stamper();
         let (change, moment) = (topic.key_limit_change(&replica.state.read()), stamper.moment());
         let record = |write: KeyWrite| {
             let extras = Extras {
                 key: Some(write.key),
-                expect_key: (!mutant::is_broken(Mutant::MarkerUnconditional))
+                expect_key: (!mutant::is_broken(Mutant::RemovalUnconditional))
                     .then_some(write.replaces.unwrap_or(0)),
                 ..Extras::default()
             };

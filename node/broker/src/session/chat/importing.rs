@@ -56,7 +56,6 @@ impl Calls {
     pub(super) async fn import(&self, steps: Vec<Step>) -> Result<Imported, CallError> {
         let importing = async {
             self.authorize_import(&steps).await?;
-            self.replica_with_updates().await?;
             let replica = self.session.strong_replica().await?;
             let mut import = Import {
                 calls: self,

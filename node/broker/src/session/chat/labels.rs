@@ -46,7 +46,7 @@ impl Calls {
         }: Setting,
     ) -> Result<bool, CallError> {
         self.session.check_reader(&channel)?;
-        let replica = self.replica_with_updates().await?;
+        let replica = self.replica()?;
         let person = &caller.person;
         let check = |state: &State| {
             let is_granted = caller.is_granted && side_of(&channel, person).is_some();

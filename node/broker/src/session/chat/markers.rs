@@ -3,13 +3,13 @@
 use wiber_protocol::{
     chat::{
         conversation::{Mark, side_of},
-        op::{ChatOp, ChatOutcome, PARTICIPANTS_FORMAT},
+        op::{ChatOp, ChatOutcome},
         rooms::Right,
     },
     rpc::PublishOutcome,
 };
 
-use super::hidden::{MAX_WRITE_ATTEMPTS, NotStored};
+use super::hidden::NotStored;
 use crate::{
     read::fetch::FetchError,
     replica::Replica,
@@ -52,23 +52,13 @@ impl Session {
             }
         }
         // A commit is decided by the newest state. Any other answer needs a node that is known to be current.
-        let has_rows = || replica.log_format.current() >= PARTICIPANTS_FORMAT;
-        if has_rows() && unmoved_markers(&replica, marks).is_none() {
-            return self.commit_markers(&replica, marks, created).await;
-        }
-        for _ in 0..MAX_WRITE_ATTEMPTS {
+        if unmoved_markers(&replica, marks).is_some() {
             self.strong_replica().await?;
-            if has_rows() {
-                return match unmoved_markers(&replica, marks) {
-                    Some(offsets) => Ok(offsets),
-                    None => self.commit_markers(&replica, marks, created).await,
-                };
-            }
-            if let Some(offsets) = Box::pin(self.mark_in_hidden_topic(&replica, marks)).await? {
+            if let Some(offsets) = unmoved_markers(&replica, marks) {
                 return Ok(offsets);
             }
         }
-        Err(NotStored::Unconfirmed)
+        self.commit_markers(&replica, marks, created).await
     }
 
     async fn commit_markers(

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use wiber_protocol::chat::{
     calls::Changes,
     conversation::{MAX_AT_ONCE, people_of},
-    people::{NewsKind, NewsPage, NewsPosition, REMOVALS_TOPIC},
+    people::{NewsPosition, REMOVALS_TOPIC},
     requests::LabelledChanges,
     rooms::RoomChange,
 };
@@ -33,24 +33,6 @@ use crate::{
 const MAX_NEWS_WAIT: Duration = Duration::from_secs(1);
 
 impl Session {
-    /// Returns the changes to conversations since the position `after`, and waits briefly if there are none. If `after`
-    /// is `None`, returns only the current position.
-    pub async fn news(&self, after: Option<NewsPosition>) -> Result<NewsPage, ReadError> {
-        let changes = self.changes(after).await?.changes;
-        Ok(NewsPage {
-            // Released clients cannot read the kind `changed`.
-            news: changes
-                .news
-                .into_iter()
-                .map(|(news, _)| news)
-                .filter(|news| news.kind != NewsKind::Changed)
-                .collect(),
-            lost: changes.lost,
-            removals: changes.removals,
-            next: changes.next,
-        })
-    }
-
     /// Like [`Self::news`], and also names new queues. `with_rows` describes the changed conversations.
     pub(crate) async fn changes_for_gateway(
         &self,
@@ -64,8 +46,7 @@ impl Session {
             changes.news.retain(|(news, _)| !state.is_queue(&news.channel));
             changes.has_rooms = !state.rooms.is_empty();
             changes.queues.retain(|topic| state.is_queue(topic));
-            // Before log format 3, `apply` does not report new queues.
-            if changes.lost || after.is_none() || replica.log_format.current() < 3 {
+            if changes.lost || after.is_none() {
                 changes.queues = state.queue_names();
             }
         }

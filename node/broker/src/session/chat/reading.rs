@@ -11,7 +11,7 @@ use wiber_protocol::{
         conversation::{HEADER_SENDER, MAX_CONVERSATIONS},
         list_lines::ConversationQuery,
         message::Event,
-        op::{HEADER_QUIET, PARTICIPANTS_FORMAT},
+        op::HEADER_QUIET,
         requests::UnreadQuery,
         rooms::Right,
     },
@@ -240,7 +240,7 @@ async fn sum_unread(
     cost: &mut u64,
 ) -> Result<u64, CallError> {
     // Until the markers have moved into rows, each must be read from the log. So only the newest conversations count.
-    let has_rows = replica.log_format.current() >= PARTICIPANTS_FORMAT && !replica.has_old_markers();
+    let has_rows = !replica.has_old_markers();
     let mut total = 0;
     for _ in 0..if has_rows { u64::MAX } else { MAX_CONVERSATIONS } {
         let Some((_, topic)) = unread.next().await.filter(|_| total < MAX_UNREAD_TOTAL) else {

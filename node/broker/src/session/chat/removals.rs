@@ -13,7 +13,6 @@ use crate::{
     replica::Replica,
     rights::ClusterRight,
     session::{ReadError, Session},
-    write::log_format::Release,
 };
 
 /// The hidden topic of user removals. When the topic is full, it does not discard old removals to make room. A removal
@@ -55,12 +54,6 @@ pub(super) async fn load(replica: &Replica, key: String) -> Result<(Removal, Opt
 impl Session {
     /// Returns the last removal of each of these users, with a strong read.
     pub async fn removals(&self, people: &[String]) -> Result<Vec<Removal>, ReadError> {
-        let removals = self.last_removals(people).await?;
-        self.refuse_old_gateway(Release::V0_4).await?;
-        Ok(removals)
-    }
-
-    pub(crate) async fn last_removals(&self, people: &[String]) -> Result<Vec<Removal>, ReadError> {
         self.rights.check_follow(">")?;
         let (replica, mut removals) = (self.strong_replica().await?, Vec::new());
         for person in people {

@@ -31,12 +31,8 @@ use crate::replica::Replica;
 
 /// A search reads records up to this cost: 10,000 short messages, or 10 MiB. It then asks the locators, which know only a
 /// first copy with the same `seen`.
-fn max_search_cost(kind: Repeat) -> u64 {
-    if mutant::has_tiny_steps() && kind != Repeat::OldMessage {
-        16
-    } else {
-        10_000
-    }
+fn max_search_cost() -> u64 {
+    if mutant::has_tiny_steps() { 16 } else { 10_000 }
 }
 /// A search that takes longer is declined for now. Its caller would otherwise give up, and revoke a connection that
 /// all users share.
@@ -48,8 +44,6 @@ pub(super) enum Repeat {
     Message,
     /// A message of a person who may no longer write. It never gets to `apply`, which would ask the dedup window.
     DeniedMessage,
-    /// A message before log format 7.
-    OldMessage,
     /// An edit or a reaction. Its first copy is not gone before its target is.
     Amendment,
 }
@@ -234,7 +228,7 @@ impl Calls {
         }
         let _turn = self.turn_to_search(&new.person).await?;
         let first = sent.start.max(extent.log_start_offset);
-        let mut query = extent.query(Start::At(first), max_search_cost(kind) + 1);
+        let mut query = extent.query(Start::At(first), max_search_cost() + 1);
         // If the first copy is deleted, its notice can lie anywhere after it.
         let has_gap = *stored < sent.end.saturating_sub(first);
         let may_have_notice = has_gap
@@ -248,7 +242,7 @@ impl Calls {
         if !may_have_notice {
             query.end = sent.end;
         }
-        let max_cost = *cost + max_search_cost(kind);
+        let max_cost = *cost + max_search_cost();
         let mut found = None;
         let mut visit = |stored: Committed| {
             *cost += cost_of(&stored);
@@ -263,9 +257,6 @@ impl Calls {
             replica.visit_forwards(query, &mut visit).await?;
         }
         if found.is_none() && *cost > max_cost {
-            if kind == Repeat::OldMessage {
-                return Err(Declined::CannotTell.into());
-            }
             for stored in located_with_id(replica, new).await? {
                 *cost += cost_of(&stored);
                 found = found.or_else(|| recognise(stored, &new.id, &notice));

@@ -20,7 +20,7 @@ use super::{
     CallError, Calls, hidden::outcomes_of, messages::escaped_bytes, rooms::refusal, summaries::cost_of,
 };
 use crate::{
-    delivery::released_results::JSON_CONTENT_TYPE, platform::pauses::yield_if_slice_used, replica::Replica,
+    delivery::results_topic::JSON_CONTENT_TYPE, platform::pauses::yield_if_slice_used, replica::Replica,
     session::AccessError,
 };
 
@@ -106,7 +106,6 @@ impl Space {
 impl Calls {
     pub(super) async fn report(&self, asked: &Report, cost: &mut u64) -> Result<Reported, CallError> {
         let name = &*asked.channel;
-        self.replica_with_updates().await?;
         let (replica, extent) = self.current_extent(name, &asked.caller, Right::Subscribe).await?;
         if !asked.epoch.is_empty() && !extent.has_epoch(&replica, &asked.epoch).await? {
             return Err(Declined::LostPosition.into());

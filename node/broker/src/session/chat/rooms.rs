@@ -7,7 +7,7 @@ use wiber_protocol::{
     chat::{
         calls::Declined,
         conversation::topic_of,
-        op::{ChatChange, ChatOp, ChatOutcome, HISTORY_FORMAT, PARTICIPANTS_FORMAT},
+        op::{ChatChange, ChatOp, ChatOutcome},
         rooms::{
             BlockPage, GrantChange, ListedRoom, MAX_PAGE, Participant, ParticipantPage, Participation, Right,
             RoomPage,
@@ -22,10 +22,7 @@ use wiber_telemetry::audit::Outcome;
 
 use super::{CallError, Calls, NotStored, hidden::MAX_WRITE_ATTEMPTS};
 use crate::{
-    platform::pauses::yield_if_slice_used,
-    replica::Replica,
-    rights::SubjectUse,
-    session::{AccessError, WriteError},
+    platform::pauses::yield_if_slice_used, replica::Replica, rights::SubjectUse, session::WriteError,
     write::joins::keeping_headers,
 };
 
@@ -57,31 +54,6 @@ pub(super) fn page_size(limit: u64) -> usize {
 }
 
 impl Calls {
-    /// Returns the replica, if the cluster has a log format with rooms.
-    pub(super) async fn replica_with_rooms(&self) -> Result<Arc<Replica>, CallError> {
-        self.replica_in_format(PARTICIPANTS_FORMAT, Declined::NeedsFormat)
-            .await
-    }
-
-    /// Returns the replica, or fails with `refusal` if the cluster's log format is below `format`.
-    pub(super) async fn replica_in_format(
-        &self,
-        format: u32,
-        refusal: Declined,
-    ) -> Result<Arc<Replica>, CallError> {
-        let replica = self.replica()?;
-        let has_format = || replica.log_format.current() >= format;
-        if !has_format() {
-            // A new cluster is about to get the newest format.
-            if self.session.strong_replica().await?.log_format.is_new() {
-                return Err(AccessError::NotLeader.into());
-            } else if !has_format() {
-                return Err(refusal.into());
-            }
-        }
-        Ok(replica)
-    }
-
     /// Checks the rights of the session's login, and runs `change`. A user's own change needs the rights to read and write
     /// the topic. The backend's needs `manage`, and is audited as `action` with `details`.
     pub(super) async fn authorized<T>(
@@ -134,14 +106,8 @@ impl Calls {
         change: ChatChange,
         is_moot: impl Fn(&State) -> bool,
     ) -> Result<bool, CallError> {
-        let replica = self.replica_with_rooms().await?;
+        let replica = self.replica()?;
         self.commit_unless_moot(&replica, self.change_record(topic, change), is_moot)
-            .await
-    }
-
-    /// Returns the replica, if the cluster has a log format with [`ChatUpdate`].
-    pub(super) async fn replica_with_updates(&self) -> Result<Arc<Replica>, CallError> {
-        self.replica_in_format(HISTORY_FORMAT, Declined::NeedsUpdates)
             .await
     }
 
@@ -152,7 +118,7 @@ impl Calls {
         update: ChatUpdate,
         is_moot: impl Fn(&State) -> bool,
     ) -> Result<bool, CallError> {
-        let replica = self.replica_with_updates().await?;
+        let replica = self.replica()?;
         let record = self.session.broker.stamper().chat_update(topic, update);
         self.commit_unless_moot(&replica, record, is_moot).await
     }
@@ -195,7 +161,7 @@ impl Calls {
         let row = |state: &State| state.rooms.participation(room, person);
         let is_changed = |row: &Participation| change.applied_to(Some(row.grant)) == row.grant;
         let joining = async {
-            let replica = self.replica_with_rooms().await?;
+            let replica = self.replica()?;
             for _ in 0..MAX_WRITE_ATTEMPTS {
                 // A leader of 0.6.0 does not fill in the kept options, so it must get the current ones.
                 if change.whole().is_none() && self.other_leader().is_some() {

@@ -4,7 +4,7 @@ use wiber_protocol::{
     chat::{
         calls::{Declined, NewMessage},
         conversation::{people_of, side_of},
-        op::{ChatOp, ChatOutcome, HEADER_QUIET, HEADER_SENDER, PARTICIPANTS_FORMAT},
+        op::{ChatOp, ChatOutcome, HEADER_QUIET, HEADER_SENDER},
         requests::Stored,
         rooms::{Access, Right},
     },
@@ -39,25 +39,20 @@ pub(super) fn headers_of(new: &NewMessage) -> Vec<(String, String)> {
 }
 
 impl Calls {
-    /// Returns `None` if the log has no participants yet.
-    pub(super) async fn send(&self, new: &NewMessage, cost: &mut u64) -> Result<Option<Stored>, CallError> {
+    pub(super) async fn send(&self, new: &NewMessage, cost: &mut u64) -> Result<Stored, CallError> {
         let replica = self.replica()?;
         let headers = headers_of(new);
         let is_reader = self.is_reader(new)?;
-        let has_rows = || replica.log_format.current() >= PARTICIPANTS_FORMAT;
         for attempt in 0..MAX_ATTEMPTS {
             let mut message = self.checked_message(new, &headers).await?;
             // `apply` does not check the sender of a message that moves no marker.
-            let is_current = attempt > 0 || !is_reader || !has_rows();
+            let is_current = attempt > 0 || !is_reader;
             if is_current {
                 self.session.strong_replica().await?;
             }
-            if !has_rows() {
-                return Ok(None);
-            }
             let seen = match self.check(&replica, new, Repeat::Message, cost).await {
                 Ok(Checked::New(seen)) => seen,
-                Ok(Checked::Repeated(first)) => return first.answer(new, &headers).map(Some),
+                Ok(Checked::Repeated(first)) => return first.answer(new, &headers),
                 Err(CallError::Declined(cause)) if !is_current && may_be_outdated(&replica, cause) => {
                     continue;
                 }
@@ -70,7 +65,7 @@ impl Calls {
                 })
             });
             match self.submit(message).await? {
-                Submitted::Stored(stored) => return Ok(Some(stored)),
+                Submitted::Stored(stored) => return Ok(stored),
                 Submitted::Refused(ChatOutcome::Outdated) => {}
                 // The next check looks for an earlier copy.
                 Submitted::Refused(_) if new.seen.is_some() => {}

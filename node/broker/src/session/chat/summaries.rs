@@ -1,6 +1,6 @@
 //! Describes conversations and rooms as a list shows them.
 
-use std::{ops::ControlFlow, sync::Arc};
+use std::sync::Arc;
 
 use wiber_protocol::chat::{
     calls::Summary,
@@ -8,16 +8,11 @@ use wiber_protocol::chat::{
     message::Envelope,
     rooms::Right,
 };
-use wiber_state::{
-    Committed, NewestEdit, {Query, Start},
-};
+use wiber_state::{Committed, NewestEdit};
 
 use crate::{
     platform::pauses::yield_if_slice_used,
-    read::{
-        fetch::{FetchError, line_of},
-        visit::Direction,
-    },
+    read::fetch::{FetchError, line_of},
     replica::Replica,
 };
 
@@ -192,25 +187,6 @@ async fn earlier_line(
     wanted: WantedLine<'_>,
     cost: &mut u64,
 ) -> Result<Option<LastMessage>, FetchError> {
-    if !replica.is_located(wanted.topic) {
-        let mut line = None;
-        let mut visit = |stored: Committed| {
-            *cost += cost_of(&stored);
-            line = line_of(&stored);
-            if line.is_some() {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        };
-        let query = Query {
-            end: wanted.offset,
-            limit: 1,
-            ..Query::new(wanted.topic, Start::AtLeast(1))
-        };
-        replica.visit(query, Direction::Backwards, &mut visit).await?;
-        return Ok(line);
-    }
     let Some(reader) = replica.chat_reader(wanted.topic).await? else {
         return Ok(None);
     };

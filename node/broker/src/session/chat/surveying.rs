@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use wiber_protocol::chat::{message::Envelope, op::HISTORY_FORMAT, update::ChatUpdate};
+use wiber_protocol::chat::{message::Envelope, update::ChatUpdate};
 use wiber_state::{
     Committed, Query, Start,
     mutant::{self, Mutant},
@@ -52,9 +52,6 @@ impl Calls {
         replica: &Replica,
         after: &mut Arc<str>,
     ) -> Result<bool, CallError> {
-        if replica.log_format.current() < HISTORY_FORMAT {
-            return Ok(false);
-        }
         let Some((room, offsets, created)) = next_unsurveyed(replica, after).await else {
             return Ok(false);
         };

@@ -5,10 +5,6 @@ use std::sync::Arc;
 use wiber_protocol::event::EventKind;
 use wiber_state::{Committed, Key};
 
-use super::{
-    compat::Assignments,
-    page::{JobPage, PAGE_BYTES},
-};
 use crate::{
     budget::output::Account,
     delivery::{DeliveryFeed, Job, MemberOutput, MembershipEnd, OnSend},
@@ -18,6 +14,8 @@ use crate::{
     session::{ReadError, Session},
 };
 
+/// Maximum size of a page, in bytes of record bodies.
+const PAGE_BYTES: usize = 256 << 10;
 /// The typical overhead of a job's `RECORD` line, in bytes: the line's size minus the record's size.
 const LINE_OVERHEAD_BYTES: usize = 384;
 
@@ -39,13 +37,8 @@ pub enum FeedError {
 pub struct MemberFeed {
     pub(super) session: Session,
     pub(super) key: Key,
-    pub(super) source: FeedSource,
+    pub(super) deliveries: DeliveryFeed,
     pub(super) has_redelivered: bool,
-}
-
-pub(super) enum FeedSource {
-    Member(DeliveryFeed),
-    Coordinated(Assignments),
 }
 
 impl MemberFeed {
@@ -53,10 +46,7 @@ impl MemberFeed {
     /// space for it.
     pub async fn next(&mut self, account: &Arc<Account>) -> Result<MemberNews, FeedError> {
         loop {
-            let news = match &mut self.source {
-                FeedSource::Member(feed) => feed.next_output().await,
-                FeedSource::Coordinated(assignments) => assignments.next_output().await,
-            };
+            let news = self.deliveries.next_output().await;
             if let MemberOutput::Skipped(first, last) = news.map_err(FeedError::Ended)? {
                 return Ok(MemberNews::Skipped(first, last));
             }
@@ -81,15 +71,9 @@ impl MemberFeed {
         self.has_redelivered
     }
 
-    async fn read(&mut self) -> Result<JobPage, FetchError> {
-        let feed = match &mut self.source {
-            FeedSource::Member(feed) => feed,
-            FeedSource::Coordinated(assignments) => {
-                self.has_redelivered = assignments.has_redelivery();
-                return assignments.read(&self.key).await;
-            }
-        };
-        let (jobs, on_send) = feed.read(PAGE_BYTES).await?;
+    /// Returns the records, their `RECORD` lines, and what to run when the lines are sent.
+    async fn read(&mut self) -> Result<(Vec<Committed>, Vec<u8>, OnSend), FetchError> {
+        let (jobs, on_send) = self.deliveries.read(PAGE_BYTES).await?;
         self.has_redelivered = jobs.iter().any(|job| job.attempt > 1);
         let bytes = |job: &Job| job.committed.record.size_bytes() + LINE_OVERHEAD_BYTES;
         let mut lines = Vec::with_capacity(jobs.iter().map(bytes).sum());

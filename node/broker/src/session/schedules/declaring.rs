@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use wiber_protocol::{
     jobs::QUEUE_GROUP,
-    schedule::{MOVING_DAYS_FORMAT, Schedule, ScheduleAction, ScheduleDetails, Times},
+    schedule::{Schedule, ScheduleAction, ScheduleDetails, Times},
 };
 use wiber_state::{Key, ScheduleOwner, ScheduleState, State};
 use wiber_telemetry::audit::Entry;
@@ -13,7 +13,7 @@ use super::{
     super::Session,
     error::{ScheduleError, audit_outcome},
 };
-use crate::{cron, replica::Replica, upkeep::schedules::plan};
+use crate::{cron, upkeep::schedules::plan};
 
 impl Session {
     /// Creates or replaces a schedule. A replacement keeps the time of the next run, unless the schedule's times
@@ -71,8 +71,10 @@ impl Session {
         self.check_may_publish_runs(&schedule).await?;
         let topic = schedule.topic.clone();
         let queue = (owner != ScheduleOwner::Cluster).then_some(&*topic);
-        let replica = self.replica_for_schedules(queue).await?;
-        rewrite_for_older_releases(&replica, &mut schedule.times)?;
+        let replica = self.strong_replica().await?;
+        if let Times::Cron { zone, .. } = &mut schedule.times {
+            *zone = cron::exact_zone_name(zone).to_owned();
+        }
         let (name, old) = find_replaced_schedule(&replica.state.read(), owner, &topic, name)?;
         let schedule = Arc::new(schedule);
         if let Some(old) = &old {
@@ -127,36 +129,4 @@ fn find_replaced_schedule<'a>(
         }
         _ => (name, same.cloned()),
     })
-}
-
-/// Rewrites the cron expression in `times` so that older releases can parse it, because a downgraded node might become
-/// the leader. Fails if that is impossible.
-///
-/// No rewrite is needed once the log format supports the original expression.
-fn rewrite_for_older_releases(replica: &Replica, times: &mut Times) -> Result<(), ScheduleError> {
-    let Times::Cron { expression, zone } = times else {
-        return Ok(());
-    };
-    *zone = cron::exact_zone_name(zone).to_owned();
-    let format = &replica.log_format;
-    if format.current() >= MOVING_DAYS_FORMAT {
-        return Ok(());
-    }
-    let way_out = match (
-        cron::rewrite_for_older_nodes(expression),
-        format.blocking_member(MOVING_DAYS_FORMAT),
-    ) {
-        // In a new cluster, the expression need not be rewritten for older nodes: the cluster switches to the newest
-        // log format when it stores its first record.
-        (_, None) if format.is_new() => return Ok(()),
-        (Some(older), _) => {
-            *expression = older;
-            return Ok(());
-        }
-        (None, Some(obstacle)) => format!("but {obstacle}; then run"),
-        (None, None) => "so run".to_owned(),
-    };
-    Err(ScheduleError::NeedsUpgrade(format!(
-        "L, W and # in a cron expression need log format {MOVING_DAYS_FORMAT}, {way_out} `wiber switch-format`"
-    )))
 }

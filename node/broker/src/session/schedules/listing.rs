@@ -29,7 +29,7 @@ impl Session {
     /// Returns a page with only the schedule `name`, after a strong read. The page is empty if the schedule does not
     /// exist, or if the user may not see its topic.
     pub async fn schedule(&self, queue: Option<&str>, name: &str) -> Result<SchedulePage, ScheduleError> {
-        let (replica, mut page) = (self.replica_for_schedules(queue).await?, SchedulePage::default());
+        let (replica, mut page) = (self.strong_replica().await?, SchedulePage::default());
         if let Some((name, known)) = find(&replica, queue, name)
             && self.rights.may_list(&known.schedule.topic)
         {
@@ -46,7 +46,7 @@ impl Session {
         after: &str,
         limit: u64,
     ) -> Result<SchedulePage, ScheduleError> {
-        let (replica, mut page) = (self.replica_for_schedules(queue).await?, SchedulePage::default());
+        let (replica, mut page) = (self.strong_replica().await?, SchedulePage::default());
         let (mut found, mut bytes) = (Vec::<(String, String, ScheduleState)>::new(), 0);
         for (listed, name, known) in self.visible_schedules(&replica.state.read(), queue, after)? {
             // Never end a page between two schedules with the same listed name. The next page starts after that name,

@@ -26,7 +26,7 @@ impl Session {
     /// Deletes the schedule `name` of `queue`. Without a queue, `name` is looked up in the list of all schedules.
     pub async fn delete_schedule(&self, queue: Option<&str>, name: &str) -> Result<(), ScheduleError> {
         let delete = async {
-            let replica = self.replica_for_schedules(queue).await?;
+            let replica = self.strong_replica().await?;
             let (name, known) = self.managed_schedule(&replica, queue, name).await?;
             self.change_schedule(name, &known.schedule.topic, ScheduleAction::Delete)
                 .await
@@ -42,7 +42,7 @@ impl Session {
         pauses: bool,
     ) -> Result<ScheduleDetails, ScheduleError> {
         let change = async {
-            let replica = self.replica_for_schedules(Some(queue)).await?;
+            let replica = self.strong_replica().await?;
             let (_, mut known) = self.managed_schedule(&replica, Some(queue), name).await?;
             if !pauses {
                 self.check_may_publish_runs(&known.schedule).await?;
@@ -79,7 +79,7 @@ impl Session {
         token: Option<u64>,
     ) -> Result<Enqueued, ScheduleError> {
         let run = async {
-            let replica = self.replica_for_schedules(Some(queue)).await?;
+            let replica = self.strong_replica().await?;
             let (_, known) = self.managed_schedule(&replica, Some(queue), name).await?;
             self.check_may_publish_runs(&known.schedule).await?;
             let token = token.unwrap_or_else(|| self.now_us().cast_unsigned());

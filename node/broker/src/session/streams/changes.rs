@@ -30,13 +30,7 @@ pub struct PurgeRequest {
 impl ManagedStream<'_> {
     /// Creates the stream, unless it exists with this configuration.
     pub(super) async fn create(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
-        let (Stream { replica, name, .. }, mut config) = (self.0, self.complete_and_check_config(config)?);
-        // Keep a downgrade possible: `allow_msg_ttl` would switch the log to a newer format, and the client nats.py
-        // sets it for every key-value bucket. So while the cluster keeps an older format, allow it only for buckets
-        // that use delete markers.
-        if replica.keeps_older_format() && name.starts_with("KV_") {
-            config.allow_msg_ttl = config.delete_marker_ttl_seconds().is_some();
-        }
+        let (Stream { replica, name, .. }, config) = (self.0, self.complete_and_check_config(config)?);
         require(
             !config.sealed,
             (500, 10052),
@@ -51,9 +45,7 @@ impl ManagedStream<'_> {
             let text = "stream name already in use with a different configuration";
             require(old == config, (400, 10058), text)?;
         } else {
-            self.0
-                .change(config.define_op(0, replica.can_use_format(3)))
-                .await?;
+            self.0.change(config.define_op(0)).await?;
         }
         self.0.info().await
     }
@@ -70,7 +62,7 @@ impl ManagedStream<'_> {
             .rights
             .check_subjects(read, &stream.replica.state().streams)?;
         config.check_update(&old)?;
-        stream.change(config.define_op(revision, false)).await?;
+        stream.change(config.define_op(revision)).await?;
         stream.info().await
     }
 

@@ -76,7 +76,7 @@ impl Import<'_> {
             Step::Begin { config } => {
                 if self.stream.config().is_err() {
                     let config = managed.complete_and_check_config(config::parse(config.as_bytes())?)?;
-                    self.stream.change(config.define_op(0, true)).await?;
+                    self.stream.change(config.define_op(0)).await?;
                 }
                 let created_us = self.created_us;
                 self.commit_ops([ImportOp::Begin { created_us }]).await?;
@@ -86,7 +86,7 @@ impl Import<'_> {
                 let config = managed.complete_and_check_config(config::parse(config.as_bytes())?)?;
                 let (old, revision) = self.stream.config()?;
                 if old != config {
-                    self.stream.change(config.define_op(revision, false)).await?;
+                    self.stream.change(config.define_op(revision)).await?;
                 }
             }
             Step::Append {

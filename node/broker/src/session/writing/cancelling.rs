@@ -1,11 +1,10 @@
 //! Decides who is allowed to cancel or replace a delayed message.
 //!
 //! If the permission depends on the message's subject or owner, the node reads the message first, and refuses an
-//! unknown id. A different message could take over the id between this check and the commit. So from log format 6 on,
+//! unknown id. A different message could take over the id between this check and the commit. So
 //! the cancellation names the exact message that was checked, and `apply` cancels no other.
 
 use wiber_protocol::{
-    job::FLOWS_FORMAT,
     job_op::{Cancellable, JobOp, Replaceable},
     line::TopicCommand,
     record::Origin,
@@ -73,36 +72,23 @@ impl Session {
         Ok(Some(Cancellable::At { log_index, ordinal }))
     }
 
-    /// Decides which existing jobs this user can replace by enqueuing a job with the unique name `unique`. Replacing
+    /// Decides which existing jobs this user can replace by enqueuing a job with a unique name. Replacing
     /// another user's job requires the right to manage `queue`. With `only_own`, another user's delayed job is never
     /// replaced.
     pub(super) async fn replaceable_jobs(
         &self,
         queue: &str,
-        unique: &str,
         only_own: bool,
     ) -> Result<Replaceable, AccessError> {
         match self.authorize(SubjectUse::manage(queue, None)).await {
             Err(AccessError::Forbidden(_)) => return Ok(Replaceable::None),
             checked => checked?,
         }
-        if !only_own {
-            return Ok(Replaceable::All);
-        }
-        if self.checks_at_commit() {
-            return Ok(Replaceable::Undelayed);
-        }
-        let replica = self.freshly_confirmed_replica().await?;
-        Ok(match replica.state.read().user_of_delayed_name(queue, unique) {
-            Some(owner) if Some(owner) != self.user() => Replaceable::None,
-            _ => Replaceable::All,
+        Ok(if only_own {
+            Replaceable::Undelayed
+        } else {
+            Replaceable::All
         })
-    }
-
-    fn checks_at_commit(&self) -> bool {
-        self.broker
-            .serving_replica()
-            .is_ok_and(|replica| replica.log_format.current() >= FLOWS_FORMAT)
     }
 }
 
@@ -149,7 +135,6 @@ impl Writer {
             allowed,
             false,
         )?;
-        let condition = condition.filter(|_| self.session.checks_at_commit());
         self.add(change.topic, |stamper, moment, topic| {
             let mut record = stamper.topic_op(moment, topic, change.id, TopicAction::Cancel { id });
             record.extras.get_or_insert_default().job_op = condition.map(|of| JobOp::CancelIf(of).into());

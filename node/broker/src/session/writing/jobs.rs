@@ -6,8 +6,8 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use wiber_protocol::{
     job::{
-        DEFAULT_KEEP_RESULT_MS, FLOWS_FORMAT, HEADER_JOB_NAME, HEADER_MAX_DELIVERIES, HEADER_RESULT_TTL,
-        JOBS_FORMAT, JobOptions, OnDuplicate, keep_result_ms,
+        DEFAULT_KEEP_RESULT_MS, HEADER_JOB_NAME, HEADER_MAX_DELIVERIES, HEADER_RESULT_TTL, JobOptions,
+        OnDuplicate, keep_result_ms,
     },
     job_op::{
         HEADER_CONTENT_TYPE, HEADER_ERROR_KIND, HEADER_FAILED_JOIN, JobOp, NOTES_TOPIC, Replaceable, Terms,
@@ -22,9 +22,7 @@ use wiber_state::Key;
 
 use super::{Finish, Message, WriteError, Writer};
 use crate::{
-    delivery::released_results::{
-        EMPTY_RESULT_BODY, JSON_CONTENT_TYPE, ResultOwner, convert_to_result_message,
-    },
+    delivery::results_topic::{EMPTY_RESULT_BODY, JSON_CONTENT_TYPE, ResultOwner, convert_to_result_message},
     refusal::AccessError,
     session::Session,
 };
@@ -74,13 +72,6 @@ impl JobResult {
 }
 
 impl Session {
-    pub(super) async fn check_job_format(&self) -> Result<(), WriteError> {
-        if self.log_format().await? < JOBS_FORMAT {
-            return Err(WriteError::NeedsUpgrade(self.format_refusal(JOBS_FORMAT)));
-        }
-        Ok(())
-    }
-
     /// Returns where to store a job's result, if the job's producer expects it in the topic `results.<queue>`. Returns
     /// `None` if the result is to be stored with the job instead.
     async fn results_topic_address(
@@ -158,10 +149,10 @@ impl Writer {
             options.on_duplicate == OnDuplicate::Replace,
         );
         let message = self.check_message(command).await?;
-        session.check_job_format().await?;
-        let may_replace = match options.unique.as_deref().filter(|_| replaces) {
-            Some(unique) => Box::pin(session.replaceable_jobs(queue, unique, options.only_own)).await?,
-            None => Replaceable::None,
+        let may_replace = if replaces && options.unique.is_some() {
+            Box::pin(session.replaceable_jobs(queue, options.only_own)).await?
+        } else {
+            Replaceable::None
         };
         let terms = Terms {
             priority: options.priority,
@@ -187,7 +178,6 @@ impl Writer {
         let mut finish = self
             .check_finish((&command.queue, QUEUE_GROUP), command.receipt)
             .await?;
-        self.session.check_job_format().await?;
         let result = finish.result.insert(JobResult {
             body: Bytes::new(),
             header: command
@@ -211,7 +201,7 @@ impl Writer {
 
     /// Looks in `messages` for the result of a child job, and returns a copy of that result for the parent job.
     ///
-    /// A worker with an older library sends the result as a message to `results.<queue>`. There the result could expire
+    /// A worker may send the result as a message to `results.<queue>`. There the result could expire
     /// before the parent wakes. The copy is kept as long as the parent needs it.
     pub(super) fn result_for_parent(&self, finish: &Finish, messages: &[Message]) -> Option<JobResult> {
         let (queue, replica) = (&*finish.key.topic, self.session.broker.serving_replica().ok()?);
@@ -247,16 +237,11 @@ impl Writer {
     }
 
     /// Adds the records for a failed attempt to this writer: the worker's answer, and a hidden record with the error.
+    /// If waiting for child jobs made the attempt fail, `join` names that step.
     pub async fn fail(&mut self, command: FailCommand, join: Option<String>) -> Result<(), WriteError> {
         let (key, receipt) = self
             .authorize_and_parse_receipt((&command.queue, QUEUE_GROUP), &command.receipt)
             .await?;
-        self.session.check_job_format().await?;
-        // If waiting for child jobs made this attempt fail, `join` names that step. Attach the name to the error only
-        // from `FLOWS_FORMAT` on. An older leader would count the name towards the error's size, and on a full disk
-        // could refuse the error as too large.
-        let format = self.session.log_format().await?;
-        let join = join.filter(|_| format >= FLOWS_FORMAT);
         self.add_answer(&key, receipt, command.verdict());
         self.add_error(&key.topic, receipt, command.error, command.kind);
         if let Some((join, note)) = join.zip(self.records.last_mut()) {

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use wiber_protocol::{
-    job::{FLOWS_FORMAT, HEADER_RESULT_TTL, keep_result_ms},
+    job::{HEADER_RESULT_TTL, keep_result_ms},
     job_op::{HEADER_CONTENT_TYPE, JobOp, NOTES_TOPIC, StepAction, StepOp, serial_at},
     jobs::QUEUE_GROUP,
     line::StepCommand,
@@ -16,7 +16,7 @@ use wiber_state::{
 
 use super::{Message, WriteError, Writer};
 use crate::{
-    delivery::released_results::{EMPTY_RESULT_BODY, JSON_CONTENT_TYPE},
+    delivery::results_topic::{EMPTY_RESULT_BODY, JSON_CONTENT_TYPE},
     refusal::AccessError,
 };
 
@@ -75,7 +75,6 @@ impl Writer {
         let (key, receipt) = self
             .authorize_and_parse_receipt((&command.queue, QUEUE_GROUP), &command.receipt)
             .await?;
-        self.session.check_job_format().await?;
         self.check_size(command.value_bytes.try_into().unwrap_or(usize::MAX))?;
         let (replica, serial) = (
             self.session.broker.serving_replica().map_err(AccessError::from)?,
@@ -127,7 +126,7 @@ impl Writer {
             action: command.action,
             progress: command.progress.map(Into::into),
             known: Vec::new(),
-            stays: stays && replica.log_format.current() >= FLOWS_FORMAT,
+            stays,
         };
         Ok(Some(StepWrite {
             op,

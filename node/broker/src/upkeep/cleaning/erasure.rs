@@ -3,7 +3,7 @@
 //!
 //! The copies use disk space that is reserved for cleaning, so an erasure cannot fill a disk.
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 use wiber_protocol::upkeep::Upkeep;
@@ -13,7 +13,8 @@ use crate::{
     platform::runtime,
     replica::{Replica, leader::Leader},
     timings::COMMIT_TIMEOUT,
-    upkeep::{disk_space::members, log_format::SwitchError},
+    upgrade::SwitchError,
+    upkeep::disk_space::members,
 };
 
 /// How long an erasure waits for the deletion of the edits and reactions whose messages are gone. Its client then asks again.
@@ -24,23 +25,10 @@ const ORPHANS_WAIT: Duration = Duration::from_secs(2);
 pub enum EraseError {
     #[error("{}", SwitchError::NotLeading)]
     NotLeading,
-    #[error("the log does not have format 3 yet; try again")]
-    OldFormat,
     #[error("nothing was done, because the disk of {0} is full; delete records or free space, and try again")]
     DiskFull(String),
     #[error("a large deletion is still in progress; try again")]
     Deleting,
-}
-
-/// The result of cancelling an erasure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cancelled {
-    /// No erasure was in progress.
-    Nothing,
-    ForGood,
-    /// Only this leader knows of the cancellation, so the next leader would continue the erasure. That is the case
-    /// before log format 4, when the log cannot record a cancellation.
-    ByThisLeader,
 }
 
 impl Replica {
@@ -63,12 +51,9 @@ impl Replica {
     }
 
     /// Starts erasing all deleted records from the disks. The erasure is complete when [`Self::erased_before`] has reached
-    /// the returned index on every member. Needs log format 3.
+    /// the returned index on every member.
     pub async fn erase(&self) -> Result<u64, EraseError> {
         let term = self.leading_term()?;
-        if self.log_format.current() < 3 {
-            return Err(EraseError::OldFormat);
-        }
         let has_no_orphans = self.await_orphans_deleted(Instant::now() + ORPHANS_WAIT).await;
         if !has_no_orphans || self.state.read().next_work_ms() == Some(0) {
             return Err(EraseError::Deleting);
@@ -82,26 +67,22 @@ impl Replica {
         index.ok().flatten().ok_or(EraseError::NotLeading)
     }
 
-    /// Cancels the running erasure. The erasure stops after its current round of copying.
-    pub async fn cancel_erasure(&self) -> Result<Cancelled, EraseError> {
+    /// Cancels the running erasure. The erasure stops after its current round of copying. Returns whether one
+    /// was running.
+    pub async fn cancel_erasure(&self) -> Result<bool, EraseError> {
         let term = self.leading_term()?;
-        let Some(index) = self.state.read().upkeep.unfinished_erase_index() else {
-            return Ok(Cancelled::Nothing);
-        };
-        if self.log_format.current() < 4 {
-            self.cleaner.cancelled.store(index, Relaxed);
-            return Ok(Cancelled::ByThisLeader);
+        if self.running_erasure_end().is_none() {
+            return Ok(false);
         }
         match timeout(COMMIT_TIMEOUT, commit(self, term, Upkeep::CancelErase.into())).await {
-            Ok(Ok(())) => Ok(Cancelled::ForGood),
+            Ok(Ok(())) => Ok(true),
             _ => Err(EraseError::NotLeading),
         }
     }
 
     /// Returns the log index up to which the running erasure deletes the log, or `None` if no erasure runs.
     pub(super) fn running_erasure_end(&self) -> Option<u64> {
-        let unerased = self.state.read().upkeep.unfinished_erase_index();
-        unerased.filter(|index| *index != self.cleaner.cancelled.load(Relaxed))
+        self.state.read().upkeep.unfinished_erase_index()
     }
 
     /// Returns the log index up to which the running erasure deletes the log. If no erasure runs, returns the index up

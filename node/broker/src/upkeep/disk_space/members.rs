@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use wiber_protocol::{
     ids::RaftId,
     membership::Member,
-    rpc::{DISK_REPORT_FRAMES, DiskReport, FORMAT_2_FRAMES, Request, Response},
+    rpc::{DiskReport, Request, Response},
 };
 use wiber_state::mutant::{self, Mutant};
 
@@ -296,24 +296,11 @@ async fn request_disk_report(
     member: &Member,
     spends_reserve: bool,
 ) -> Option<DiskReport> {
-    let of_older_version = |spare_bytes| DiskReport {
-        spare_bytes,
-        log_bytes: 0,
-        capacity_bytes: UNLIMITED,
-        copy_bytes: 0,
-        end_index: 0,
-    };
     let link = replica.links.get(member)?;
-    let request = match link.connected()?.max_frame_version() {
-        DISK_REPORT_FRAMES.. => Request::DiskReport { spends_reserve },
-        FORMAT_2_FRAMES.. => Request::DiskSpace {
-            refuses_records: spends_reserve,
-        },
-        _ => return Some(of_older_version(UNLIMITED)),
-    };
+    link.connected()?;
+    let request = Request::DiskReport { spends_reserve };
     match link.call(request, Some(id), replica.timings.comparison).await {
         Ok(Response::DiskReport(report)) => Some(report),
-        Ok(Response::DiskSpace { spare_bytes }) => Some(of_older_version(spare_bytes)),
         _ => None,
     }
 }

@@ -1,7 +1,7 @@
 //! Reports how much of the cluster's limits is in use, and warns from 80 % on.
 
 use wiber_protocol::{
-    job::{JOBS_FORMAT, MAX_OPEN_CHILDREN, MAX_OPEN_STEPS, MAX_SLEEPERS},
+    job::{MAX_OPEN_CHILDREN, MAX_OPEN_STEPS, MAX_SLEEPERS},
     status::{LimitUse, LimitsStatus},
     upkeep::PIN_VARIABLE,
 };
@@ -9,18 +9,12 @@ use wiber_protocol::{
 use super::LogFormat;
 
 impl LogFormat {
-    /// Returns the limits that apply to publishers, and how much of each limit is used. If the log has format 1 and no
-    /// member prevents a switch to format 2, returns the limits of format 2.
+    /// Returns the limits that apply to publishers, and how much of each limit is used.
     pub(crate) fn limits(&self) -> LimitsStatus {
-        let would_switch = !self.is_format_2() && self.blocking_member(2).is_none();
         let state = self.state.read();
-        let max = if would_switch {
-            self.configured_limits()
-        } else {
-            state.cluster_limits()
-        };
+        let max = state.cluster_limits();
         let of = |used, max| LimitUse { used, max };
-        let fixed = |used, max| (state.log_format() >= JOBS_FORMAT).then(|| of(used, max));
+        let fixed = |used, max| Some(of(used, max));
         let [sleepers, steps, children] = state.step_usage();
         LimitsStatus {
             topics: of(state.topics.len() as u64, max.topics),
@@ -32,14 +26,14 @@ impl LogFormat {
         }
     }
 
-    /// Returns the number of ended jobs and their limit, `limits.max_ended_jobs`. Returns `None` if the log format is
-    /// too old for that limit. Reaching the limit is normal and causes no warning.
-    pub(crate) fn ended_jobs(&self) -> Option<LimitUse> {
+    /// Returns the number of ended jobs and their limit, `limits.max_ended_jobs`. Reaching the limit is normal, and
+    /// causes no warning.
+    pub(crate) fn ended_jobs(&self) -> LimitUse {
         let state = self.state.read();
-        (state.log_format() >= JOBS_FORMAT).then(|| LimitUse {
+        LimitUse {
             used: state.ended_job_count(),
             max: state.max_ended_jobs(),
-        })
+        }
     }
 
     /// Returns `(name of the limit, warning text)` for each limit that is nearly reached. Adds a warning if the log
@@ -58,12 +52,10 @@ impl LogFormat {
             .chain(limits.fixed())
             .filter(|(_, limit)| limit.used > 0 && limit.used >= limit.max - limit.max / 5)
             .map(|(name, LimitUse { used, max })| {
-                let way_out = match self.blocking_member(2).filter(|_| !self.is_format_2()) {
-                    Some(obstacle) => format!("more need log format 2, but {obstacle}"),
-                    None if limits.fixed().any(|(fixed, _)| fixed == name) => {
-                        "let jobs end, or cancel open and dead ones".to_owned()
-                    }
-                    None => format!("delete some, or raise limits.max_{name} in cluster.yaml"),
+                let way_out = if limits.fixed().any(|(fixed, _)| fixed == name) {
+                    "let jobs end, or cancel open and dead ones".to_owned()
+                } else {
+                    format!("delete some, or raise limits.max_{name} in cluster.yaml")
                 };
                 let things = name.replace('_', " ");
                 (

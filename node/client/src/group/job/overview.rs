@@ -23,7 +23,7 @@ impl Client {
     }
 
     /// Returns one day of counts and durations for each job name, in one `queue` or in all queues that the user may
-    /// read. Needs log format 5.
+    /// read.
     pub async fn figures(&self, queue: Option<&str>) -> Result<Figures, WorkError> {
         let mut all = self.figures_after(queue, None).await?;
         while let Some(after) = all.next_after.take() {

@@ -1,5 +1,4 @@
-//! Reads, retries and cancels the jobs of a queue, either one job or all jobs that match a filter. These requests need
-//! log format 5.
+//! Reads, retries and cancels the jobs of a queue, either one job or all jobs that match a filter.
 
 use std::time::Duration;
 
@@ -112,7 +111,7 @@ impl Client {
                 .await
             {
                 Err(WorkError::Unavailable(_)) if Instant::now() < until => sleep(backoff.next()).await,
-                answered => return answered.map_err(|error| add_upgrade_advice(request, error)),
+                answered => return answered,
             }
         }
     }
@@ -146,30 +145,15 @@ impl Client {
                 .group(queue, QUEUE_GROUP)
                 .judge_refusal(&answer.reply, may_be_done),
         };
-        let answered = self
-            .inner
+
+        self.inner
             .retry_until(
                 &encode_request(request)?,
                 repeat,
                 Instant::now() + deadline,
                 judge,
             )
-            .await?;
-        answered.map_err(|error| add_upgrade_advice(request, error))
-    }
-}
-
-/// Adds the advice to switch to log format 5 to `error`, unless the request needs an even newer format. That is the
-/// case for a kill, and for a filter by `unique`, `lane` or `kind`.
-fn add_upgrade_advice(request: &JobRequest, error: WorkError) -> WorkError {
-    match request {
-        JobRequest::Kill { .. } => error,
-        JobRequest::Search { filter, .. } | JobRequest::SteerAll { filter, .. }
-            if filter.unique.is_some() || filter.lane.is_some() || filter.kind.is_some() =>
-        {
-            error
-        }
-        _ => error.with_format_switch_advice(),
+            .await?
     }
 }
 

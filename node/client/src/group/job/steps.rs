@@ -1,4 +1,4 @@
-//! Reads the steps and the children of a job, by its id or by a receipt, and sends signals. All of it needs log format 5.
+//! Reads the steps and the children of a job, by its id or by a receipt, and sends signals.
 
 use tokio::time::Instant;
 use wiber_protocol::{
@@ -7,11 +7,7 @@ use wiber_protocol::{
 };
 
 use super::{JobHandle, requests::encode_request};
-use crate::{
-    Client, Group, QUEUE_GROUP, WorkError,
-    attempts::Outcome,
-    link::{Answer, FormatRequirement},
-};
+use crate::{Client, Group, QUEUE_GROUP, WorkError, attempts::Outcome, link::Answer};
 
 fn steps_request(queue: &str, request: StepRequest) -> JobRequest {
     JobRequest::Steps {
@@ -118,9 +114,6 @@ impl JobHandle {
                 .group(&self.queue, QUEUE_GROUP)
                 .judge_refusal(&answer.reply, may_be_done),
         };
-        self.client
-            .inner
-            .retry_job_command(&command, FormatRequirement::Required, until, judge)
-            .await?
+        self.client.inner.retry_idempotent(&command, until, judge).await?
     }
 }

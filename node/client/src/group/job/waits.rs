@@ -253,8 +253,7 @@ impl Task {
                     .pop_front()
                     .zip(refusal)
                     .ok_or_else(|| ConnectionError::from_answer(line))?;
-                self.shared
-                    .complete_wait(tag, Err(refusal.with_format_switch_advice()));
+                self.shared.complete_wait(tag, Err(refusal));
             }
         }
         Ok(())

@@ -93,7 +93,7 @@ impl AwaitedResult {
     /// Returns the result as soon as it is stored. The result's body is the handler's value. A failover delays the
     /// result, but does not lose it.
     ///
-    /// Each wait normally uses a connection of its own. From log format 5 on, waits share one connection if their jobs
+    /// Each wait normally uses a connection of its own. Waits share one connection if their jobs
     /// are in queues and their offsets are set.
     pub async fn wait(&self, timeout: Duration) -> Result<RecordDetails, ResultError> {
         Client::check_result_topic(&self.topic)?;

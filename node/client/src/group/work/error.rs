@@ -2,7 +2,7 @@
 
 use wiber_protocol::line::{LineError, Reply, WorkRefusal};
 
-use crate::{BatchError, PublishError, Refusal, attempts::GaveUp, link::OLDER_FORMAT};
+use crate::{BatchError, PublishError, Refusal, attempts::GaveUp};
 
 /// Why a call of a [`crate::Group`] failed. The call had no effect, except possibly after [`Self::Unknown`] and
 /// [`WorkRefusal::OtherChildren`].
@@ -44,18 +44,6 @@ pub enum WorkError {
 }
 
 impl WorkError {
-    pub(crate) fn needs_upgrade(&self) -> bool {
-        matches!(self, Self::Refused(WorkRefusal::NeedsUpgrade, _))
-    }
-
-    /// If the request was refused because it needs log format 5, replaces the error by one that explains how to switch
-    /// the format. An older node's refusal does not include this advice.
-    pub(crate) fn with_format_switch_advice(self) -> Self {
-        Self::from_refusal_line(OLDER_FORMAT)
-            .filter(|_| self.needs_upgrade())
-            .unwrap_or(self)
-    }
-
     /// Converts an error that remains after the client has tried to fix a refused job completion (for example, by
     /// declaring a missing queue).
     ///

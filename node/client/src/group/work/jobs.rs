@@ -1,5 +1,4 @@
-//! An operator's requests for the jobs of a group: list, pause, run and cancel them, and configure their lanes. All requests
-//! except listing need log format 4.
+//! An operator's requests for the jobs of a group: list, pause, run and cancel them, and configure their lanes.
 
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};

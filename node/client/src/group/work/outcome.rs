@@ -1,4 +1,4 @@
-//! Ends a job's attempt with a result or with the full error. From log format 5 on, a queue stores both with the job.
+//! Ends a job's attempt with a result or with the full error. A queue stores both with the job.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use wiber_protocol::{
 };
 
 use super::{Group, WorkError, duration_to_ms, parts::BatchParts};
-use crate::{Publish, Published, link::FormatRequirement};
+use crate::{Publish, Published};
 
 /// The result of a job, for [`Group::done`]. The default value stands for a handler that returned nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -92,8 +92,7 @@ impl JobFailure {
         self
     }
 
-    /// Marks the error as caused by child jobs. `name` identifies the step that waited for them. From log format 6 on,
-    /// a retry of the job then also reruns the children that have no result.
+    /// Marks the error as caused by child jobs. `name` identifies the step that waited for them. a retry of the job then also reruns the children that have no result.
     pub fn join(mut self, name: impl Into<String>) -> Self {
         self.join = Some(name.into());
         self
@@ -115,7 +114,7 @@ impl JobFailure {
 impl Group {
     /// Like [`Self::finish`], but also stores the job's result.
     ///
-    /// Only a queue can store the result with the job, and only from log format 5 on. Otherwise the fallback message
+    /// Only a queue can store the result with the job. In another group, the fallback message
     /// `older` is published instead; build it with [`Publish::result_of`]. If the fallback is needed but is `None`, the
     /// call is refused and the receipt stays valid.
     pub async fn done(
@@ -125,17 +124,12 @@ impl Group {
         messages: &[Publish],
         older: Option<&Publish>,
     ) -> Result<Vec<Published>, WorkError> {
-        let refusal = if &*self.name == QUEUE_GROUP {
-            let verbs = older.map_or(FormatRequirement::Required, |_| FormatRequirement::Preferred);
-            match self.send_done(receipt, value, messages, verbs).await {
-                Err(refusal) if refusal.needs_upgrade() => refusal,
-                answered => return answered,
-            }
-        } else {
-            WorkError::Rejected(format!(
-                "only the group `{QUEUE_GROUP}` of a queue keeps the results of its jobs"
-            ))
-        };
+        if &*self.name == QUEUE_GROUP {
+            return self.send_done(receipt, value, messages).await;
+        }
+        let refusal = WorkError::Rejected(format!(
+            "only the group `{QUEUE_GROUP}` of a queue keeps the results of its jobs"
+        ));
         let all = [
             messages,
             &[value.fill_result_message(older.ok_or(refusal)?.clone())],
@@ -151,7 +145,6 @@ impl Group {
         receipt: &str,
         value: &JobValue,
         messages: &[Publish],
-        verbs: FormatRequirement,
     ) -> Result<Vec<Published>, WorkError> {
         let mut head = Vec::with_capacity(value.body.len() + 256);
         let done = DoneCommand {
@@ -166,14 +159,12 @@ impl Group {
         head.extend_from_slice(&value.body);
         head.push(b'\n');
         if messages.is_empty() {
-            let acked = self
-                .send_verdict(&head.into(), verbs, receipt, LastAnswer::Acked)
-                .await;
+            let acked = self.send_verdict(&head.into(), receipt, LastAnswer::Acked).await;
             return acked.map(|()| Vec::new());
         }
-        let mut parts = BatchParts::new(&self.client, messages, self.deadline);
+        let parts = BatchParts::new(&self.client, messages, self.deadline);
         loop {
-            match self.send_finish(head.clone(), verbs, receipt, messages).await {
+            match self.send_finish(head.clone(), receipt, messages).await {
                 Err(WorkError::Message(refused)) => Box::pin(parts.fix_refusal_cause(refused))
                     .await
                     .map_err(WorkError::from_failed_remedy)?,
@@ -183,14 +174,14 @@ impl Group {
     }
 
     /// Like [`Self::nack`] or [`Self::reject`], but takes a longer error text and the error's kind. Only the text's
-    /// last 1,024 bytes are kept if the group is not a queue's, or if the log format is below 5.
+    /// last 1,024 bytes are kept if the group is not a queue's.
     pub async fn fail(&self, receipt: &str, failure: &JobFailure) -> Result<(), WorkError> {
         let mut fail = FailCommand {
             queue: self.topic.to_string(),
             receipt: receipt.to_owned(),
             ..failure.command.clone()
         };
-        let mut join = failure.join.clone();
+        let join = failure.join.clone();
         if fail.error.is_empty() {
             fail.error = fail
                 .kind
@@ -202,23 +193,15 @@ impl Group {
                 .unwrap_or_default();
         }
         let needs_record = fail.kind.is_some() || stored_error(&fail.error) != fail.error;
-        while &*self.name == QUEUE_GROUP && (needs_record || join.is_some()) {
+        if &*self.name == QUEUE_GROUP && (needs_record || join.is_some()) {
             let own = if fail.rejects {
                 LastAnswer::Rejected
             } else {
                 LastAnswer::Nacked
             };
             let mut line = Vec::new();
-            JobWrite::failure(fail.clone(), join.clone()).write(&mut line)?;
-            match self
-                .send_verdict(&line.into(), FormatRequirement::Preferred, receipt, own)
-                .await
-            {
-                // Retry without the option `join`, because an older node may know the command but not this option.
-                Err(refusal) if refusal.needs_upgrade() && join.is_some() => join = None,
-                Err(refusal) if refusal.needs_upgrade() => break,
-                answered => return answered,
-            }
+            JobWrite::failure(fail, join).write(&mut line)?;
+            return self.send_verdict(&line.into(), receipt, own).await;
         }
         let error = Some(&*fail.error).filter(|error| !error.is_empty());
         if fail.rejects {

@@ -1,5 +1,5 @@
 //! A queue consists of a topic and its consumer group `workers`. The topic removes jobs when they are done, and the
-//! group has safe defaults. Queues need log format 4.
+//! group has safe defaults.
 
 use std::{
     sync::{
@@ -152,8 +152,7 @@ impl QueueHandle {
 
     /// Tells the cluster that the queue settings of this handle and its workers come from application code.
     ///
-    /// With [`Declarer::Use`], restarting the program then does not overwrite an operator's changes. That needs log
-    /// format 5 or later. Nodes before version 0.3.0 refuse such a declaration.
+    /// With [`Declarer::Use`], restarting the program then does not overwrite an operator's changes.
     #[must_use]
     pub fn declared_by(self, by: Declarer) -> Self {
         Self {
@@ -221,7 +220,7 @@ impl QueueHandle {
                 Err(error) if error.lacks_queue() && *job.topic == *self.group.topic => {
                     self.declare_for_jobs(until).await?;
                 }
-                Err(error) if matches!(error.refusal(), Some(Refusal::OlderFormat | Refusal::NoQueue)) => {
+                Err(error) if error.refusal() == Some(Refusal::NoQueue) => {
                     return client.inner.send_one(&job, &id, until).await;
                 }
                 answered => return answered,

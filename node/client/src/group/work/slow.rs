@@ -287,8 +287,8 @@ impl Group {
             (self.client.inner.dialer.lost).mark_lost_unless_decided(wire.name, line.as_deref().ok());
             let line = line?;
             let line = String::from_utf8_lossy(&line);
-            // Skip the reply to the command that announced the worker's name, even if it is a refusal. Older nodes do
-            // not know that command, which is harmless. If the refusal has another cause, the next command fails too.
+            // Skip the reply to the command that announced the worker's name. If it is a refusal,
+            // the next command fails too.
             if std::mem::take(&mut introduces) {
                 wire.intake = self.client.meter.as_ref().map(InputMeter::for_answer);
                 continue;

@@ -18,12 +18,7 @@ use wiber_protocol::{
 };
 
 use super::{Group, WorkError, duration_to_ms, parts::BatchParts, unknown_after_lost_attempt};
-use crate::{
-    BatchError, Publish, PublishError,
-    attempts::Outcome,
-    batch::append_messages,
-    link::{Answer, FormatRequirement},
-};
+use crate::{BatchError, Publish, PublishError, attempts::Outcome, batch::append_messages, link::Answer};
 
 /// A request for [`Group::step`].
 ///
@@ -140,8 +135,6 @@ impl Step {
     ///
     /// Instead of putting such a job to sleep, the step returns [`Stepped::Leaving`]. The handler should then clean up,
     /// and send the step again without this option.
-    ///
-    /// Needs log format 6. Older nodes refuse the option.
     pub fn stay(mut self) -> Self {
         self.stays = true;
         self
@@ -199,7 +192,7 @@ impl Step {
 
 impl Group {
     /// Stores a step of a running job, and extends the job's deadline. `receipt` identifies the job. If the step adds
-    /// jobs to a missing queue, that queue is declared. Needs log format 5, and a client that [supports
+    /// jobs to a missing queue, that queue is declared. Needs a client that [supports
     /// steps](crate::Client::as_worker).
     ///
     /// Before a step that waits, for child jobs or for anything else, end any [`crate::Lease`] on the job. Otherwise
@@ -219,12 +212,9 @@ impl Group {
                 .map(|result| (result, may_be_done))
         };
         loop {
-            return match inner
-                .retry_job_command(&command, FormatRequirement::Required, until, judge)
-                .await?
-            {
+            return match inner.retry_idempotent(&command, until, judge).await? {
                 (Err(WorkError::Message(refused)), _) if refused.error.lacks_queue() => {
-                    let mut parts = BatchParts::new(&self.client, &step.messages, self.deadline);
+                    let parts = BatchParts::new(&self.client, &step.messages, self.deadline);
                     Box::pin(parts.fix_refusal_cause(refused))
                         .await
                         .map_err(WorkError::from_failed_remedy)?;

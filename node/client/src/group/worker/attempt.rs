@@ -172,16 +172,12 @@ impl Worker {
         if has_key && queue.settings.order == Order::Key {
             return Ok(true);
         }
-        match client
+        let record = client
             .job(name, id)
             .with_serial(Some(serial_at(offset)))
             .get()
-            .await
-        {
-            Err(error) if error.needs_upgrade() => Ok(false),
-            record => Ok(record?
-                .is_none_or(|record| record.unique.is_some() || record.text.or(record.base64).is_none())),
-        }
+            .await?;
+        Ok(record.is_none_or(|record| record.unique.is_some() || record.text.or(record.base64).is_none()))
     }
 
     /// Sends a job's answer, with retries. If the node extends deadlines on this worker's behalf (`hold`), the retries

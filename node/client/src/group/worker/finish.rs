@@ -1,7 +1,7 @@
 //! What the worker loop stores together with a job's acknowledgement: the handler's messages and the job's result. If
 //! the cluster refuses one of them, the loop can sometimes retry without it.
 //!
-//! For a queue in log format 5, the result is handed to the node, which decides whether to keep it. Otherwise the
+//! For a queue, the result is handed to the node, which decides whether to keep it. Otherwise the
 //! result is sent as the last message.
 
 use super::{finish_failure::FinishFailure, handler::JobResults};

@@ -1,23 +1,8 @@
 //! Batches, changes of topics and tables, with scripted nodes that fail or are too old.
 
-use wiber_client::{Detailed, Publish, Refusal, Subscribe};
+use wiber_client::{Detailed, Publish, Subscribe};
 
 use crate::support::{DEADLINE, FakeNode, client, options, record, within_timeout};
-
-#[tokio::test]
-async fn an_older_node_gets_no_message_of_a_batch() {
-    let node = FakeNode::start("n1").await;
-    let client = client(&[&node.spec], options());
-    let batch = [Publish::new("a", "1").key("k")];
-    let script = async {
-        let mut conn = node.accept().await;
-        conn.expect("BATCH 1").await;
-        conn.send("ERR unknown").await;
-        conn.expect_end().await;
-    };
-    let ((), sent) = tokio::join!(script, client.send_batch(&batch, DEADLINE));
-    assert_eq!(sent.unwrap_err().error.refusal(), Some(Refusal::Unsupported));
-}
 
 #[tokio::test]
 async fn a_batch_and_a_purge_are_repeated_with_their_ids() {

@@ -1,4 +1,4 @@
-//! The clients that need log format 2: they use settings, keys, times to live, delays and atomic batches. Most of their
+//! The clients that use settings, keys, times to live, delays and atomic batches. Most of their
 //! records are soon deleted, so that log cleaning has space to reclaim.
 
 mod commands;
@@ -7,7 +7,7 @@ mod subscriber;
 mod workload;
 mod writer;
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::Clients;
 use crate::topic_names::{
@@ -21,12 +21,10 @@ const KEYS: [&str; 6] = ["a", "b", "c", "d", "e.f", "two words"];
 const WRITERS: u64 = 2;
 
 impl Clients {
-    /// Starts the clients after `delay`. Their first request switches the log to format 2.
-    pub(super) fn start_format_2(&self, delay: Duration) {
+    pub(super) fn start_topic_clients(&self) {
         self.busy.fetch_add(WRITERS, Relaxed);
         let clients = self.clone();
         tokio::spawn(async move {
-            tokio::time::sleep(delay).await;
             clients.writer(WRITERS).create_topics().await;
             for number in 0..WRITERS {
                 tokio::spawn(clients.writer(number).run());

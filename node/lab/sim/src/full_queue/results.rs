@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use wiber_client::{JobStatus, Read, ReadFrom};
 use wiber_protocol::jobs::HEADER_RESULT_ERROR;
 
-use super::{QUEUE, ResultSize, Scenario, WorkerRun, retry_until_ok, supports_job_records};
+use super::{QUEUE, ResultSize, Scenario, WorkerRun, retry_until_ok};
 use crate::say;
 
 impl Scenario<'_> {
@@ -68,15 +68,11 @@ impl Scenario<'_> {
             }
         }
         say!(self.cluster.world, "RUN", "{missing} results have found no room");
-        let is_complete = if supports_job_records(self.cluster) {
-            jobs.len() as u64 <= done
-                && shift
-                    .recently_done_ids()
-                    .into_iter()
-                    .all(|id| jobs.contains(&Some(id)))
-        } else {
-            jobs.len() as u64 == done
-        };
+        let is_complete = jobs.len() as u64 <= done
+            && shift
+                .recently_done_ids()
+                .into_iter()
+                .all(|id| jobs.contains(&Some(id)));
         if !is_complete {
             return Err(format!("{done} done jobs have {} results", jobs.len()));
         }

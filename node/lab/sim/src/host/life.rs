@@ -111,7 +111,6 @@ impl Host {
                 ..STATE_LIMITS
             },
             pinned_log_format: None,
-            first_log_format: self.first_log_format.load(Relaxed),
             file: self.config_summary(),
             expected_cluster: None,
             log_options: self.log_options(),

@@ -91,7 +91,7 @@ pub(super) fn fmt_request(f: &mut Formatter<'_>, request: &Request) -> Result {
             chunk.offset
         ),
         Request::Configuration { .. } => f.write_str("configuration"),
-        Request::DiskSpace { .. } | Request::DiskReport { .. } => f.write_str("disk space"),
+        Request::DiskReport { .. } => f.write_str("disk space"),
         Request::MissingBackups { .. } => f.write_str("missing backups"),
         Request::IsLocated => f.write_str("are the locators complete?"),
         Request::ShortOfMemory => f.write_str("short of memory"),
@@ -143,7 +143,6 @@ pub(super) fn fmt_response(f: &mut Formatter<'_>, response: &Response) -> Result
         Response::Hello(hello) => write!(f, "hello of {}", hello.member.name),
         Response::Configuration(file) => f.write_str(if file.is_some() { "a file" } else { "the same file" }),
         Response::DiskReport(report) => write!(f, "{report:?}"),
-        Response::DiskSpace { spare_bytes } => write!(f, "{spare_bytes} spare bytes"),
         Response::IsLocated(is_located) => write!(f, "locators complete: {is_located}"),
         Response::MissingBackups | Response::ShortOfMemory => f.write_str("noted"),
         Response::Cut(bytes) => write!(f, "{} bytes of the cut", bytes.len()),

@@ -1,4 +1,4 @@
-//! People who talk in log format 7: random runs and their mutants, late repeats, and what a call costs.
+//! People who talk: random runs and their mutants, late repeats, and what a call costs.
 
 use std::time::Duration;
 
@@ -8,8 +8,6 @@ use wiber_client::{Client, DirectMessage, Refusal};
 use wiber_protocol::{
     chat::{
         calls::{Call, Caller, Reply},
-        message::AMENDMENTS_FORMAT,
-        op::PARTICIPANTS_FORMAT,
         requests::{MessagesQuery, Request, Response},
         rooms::Right,
     },
@@ -17,16 +15,11 @@ use wiber_protocol::{
 };
 use wiber_sim::{
     clients::Clients,
-    cluster::Cluster,
     run::{Plan, catch_panics, chat, with_distant_cluster, with_healthy_cluster},
 };
 use wiber_state::mutant::{Mutant, set_active_mutant};
 
-use crate::{
-    conversations::{ask, switch_format},
-    distance::leader,
-    mutants::assert_detected_as,
-};
+use crate::{conversations::ask, distance::leader, mutants::assert_detected_as};
 
 const BEYOND_THE_WINDOW: Duration = Duration::from_mins(11);
 const DISTANCE_MS: u64 = 50;
@@ -44,7 +37,7 @@ fn assert_seeds_pass(seeds: std::ops::Range<u64>) {
 }
 
 #[test]
-fn people_talk_in_format_7_and_during_the_switch() {
+fn people_talk() {
     assert_seeds_pass(0..2);
 }
 
@@ -63,7 +56,6 @@ fn wrong_markers_and_counts_are_detected() {
 #[test]
 fn lost_markers_are_detected() {
     assert_detected_as(Mutant::ParticipantsNotSaved, "is lost or");
-    assert_detected_as(Mutant::AdoptionLosesMarker, "is lost or");
 }
 
 #[test]
@@ -77,7 +69,6 @@ fn a_list_does_not_use_the_read_index_of_an_earlier_one() {
     for mutant in [None, Some(Mutant::ReadJoinsRunningRound)] {
         let outcome = with_healthy_cluster(1, 3, async |cluster| {
             set_active_mutant(mutant);
-            switch_format(cluster, PARTICIPANTS_FORMAT).await;
             sleep(Duration::from_secs(1)).await;
             let (leader, _) = leader(cluster).expect("a leader");
             let (follower, pause) = ((leader + 1) % 3, || sleep(Duration::from_millis(20)));
@@ -107,7 +98,6 @@ fn a_marker_among_more_quiet_runs_than_the_state_keeps_has_an_exact_count() {
     for mutant in [None, Some(Mutant::UnreadEstimated)] {
         let outcome = with_healthy_cluster(1, 1, async |cluster| {
             set_active_mutant(mutant);
-            switch_format(cluster, AMENDMENTS_FORMAT).await;
             let client = Clients::steady_client(cluster);
             for offset in 1..=800 {
                 let message = DirectMessage::new("ada", "bob", "hi").expect("valid names");
@@ -130,7 +120,6 @@ fn a_marker_among_more_quiet_runs_than_the_state_keeps_has_an_exact_count() {
 #[test]
 fn deleted_messages_between_those_of_a_page_add_nothing_to_its_cost() {
     let outcome = with_healthy_cluster(1, 1, async |cluster| {
-        switch_format(cluster, AMENDMENTS_FORMAT).await;
         let client = Clients::steady_client(cluster);
         let message = DirectMessage::new("ada", "bob", "hi").expect("valid names");
         client.send_direct(&message).await.expect("a healthy cluster");
@@ -149,11 +138,6 @@ fn deleted_messages_between_those_of_a_page_add_nothing_to_its_cost() {
     assert_eq!(outcome.failure, None);
 }
 
-async fn connect(cluster: &Cluster) -> Client {
-    switch_format(cluster, PARTICIPANTS_FORMAT).await;
-    Clients::steady_client(cluster)
-}
-
 /// Returns the offset and whether the message was a repeat.
 async fn send(client: &Client, id: &str, seen: u64, text: &str) -> Result<(u64, bool), Option<Refusal>> {
     let message = DirectMessage::new("ada", "bob", text).expect("valid names");
@@ -167,7 +151,7 @@ async fn send(client: &Client, id: &str, seen: u64, text: &str) -> Result<(u64, 
 #[test]
 fn a_repeat_after_eleven_minutes_is_recognised_until_its_first_copy_is_purged() {
     let outcome = with_healthy_cluster(1, 1, async |cluster| {
-        let client = connect(cluster).await;
+        let client = Clients::steady_client(cluster);
         assert_eq!(send(&client, "a", 0, "hi").await, Ok((1, false)));
         sleep(BEYOND_THE_WINDOW).await;
         assert_eq!(send(&client, "a", 0, "hi").await, Ok((1, true)));
@@ -184,24 +168,21 @@ fn a_repeat_after_eleven_minutes_is_recognised_until_its_first_copy_is_purged() 
 
 #[test]
 fn a_repeat_brings_no_message_of_a_deleted_conversation_back() {
-    for format in [PARTICIPANTS_FORMAT - 1, PARTICIPANTS_FORMAT] {
-        let outcome = with_healthy_cluster(1, 1, async |cluster| {
-            switch_format(cluster, format).await;
-            let (client, refused) = (Clients::steady_client(cluster), Err(Some(Refusal::UnknownSeen)));
-            assert_eq!(send(&client, "a", 0, "hi").await, Ok((1, false)));
-            assert_eq!(client.delete_topic("dm:ada:bob").await.ok(), Some(1));
-            assert_eq!(send(&client, "a", 0, "hi").await, refused);
-            assert_eq!(send(&client, "b", 1, "hi").await, Ok((2, false)));
-            assert_eq!(send(&client, "a", 0, "hi").await, refused);
-        });
-        assert_eq!(outcome.failure, None);
-    }
+    let outcome = with_healthy_cluster(1, 1, async |cluster| {
+        let (client, refused) = (Clients::steady_client(cluster), Err(Some(Refusal::UnknownSeen)));
+        assert_eq!(send(&client, "a", 0, "hi").await, Ok((1, false)));
+        assert_eq!(client.delete_topic("dm:ada:bob").await.ok(), Some(1));
+        assert_eq!(send(&client, "a", 0, "hi").await, refused);
+        assert_eq!(send(&client, "b", 1, "hi").await, Ok((2, false)));
+        assert_eq!(send(&client, "a", 0, "hi").await, refused);
+    });
+    assert_eq!(outcome.failure, None);
 }
 
 #[test]
 fn a_message_that_never_arrived_is_stored_after_a_later_id_has_left_the_window() {
     let outcome = with_healthy_cluster(1, 1, async |cluster| {
-        let client = connect(cluster).await;
+        let client = Clients::steady_client(cluster);
         let [lost, later] = [(); 2].map(|()| client.make_id());
         assert_eq!(send(&client, &later, 0, "hi").await, Ok((1, false)));
         sleep(BEYOND_THE_WINDOW).await;
@@ -215,7 +196,7 @@ fn a_message_that_never_arrived_is_stored_after_a_later_id_has_left_the_window()
 #[test]
 fn a_late_repeat_is_refused_if_a_worker_has_consumed_its_first_copy() {
     let outcome = with_healthy_cluster(1, 1, async |cluster| {
-        let client = connect(cluster).await;
+        let client = Clients::steady_client(cluster);
         let run = async |command| {
             let answer = ask(cluster, 0, command).await.expect("an answer");
             assert!(!answer.starts_with("ERR"), "{answer}");
@@ -237,7 +218,7 @@ fn a_late_repeat_is_refused_if_a_worker_has_consumed_its_first_copy() {
 fn beyond_the_bound_of_a_search_the_locators_tell_a_new_message_from_a_repeat() {
     let outcome = with_healthy_cluster(1, 1, async |cluster| {
         // Each of these messages costs a search as much as 500 short ones.
-        let (client, text) = (connect(cluster).await, "x".repeat(499 << 10));
+        let (client, text) = (Clients::steady_client(cluster), "x".repeat(499 << 10));
         for seen in 0..21 {
             assert_eq!(
                 send(&client, &format!("m{seen}"), seen, &text).await,
@@ -253,7 +234,7 @@ fn beyond_the_bound_of_a_search_the_locators_tell_a_new_message_from_a_repeat() 
 /// Asserts that `what` takes at most `round_trips` between distant nodes, and appends this many log entries.
 fn assert_cost(round_trips: u64, entries: u64, what: impl AsyncFnOnce(&Client)) {
     let outcome = with_distant_cluster(1, Wan, 3, (DISTANCE_MS, 1), async |cluster| {
-        let client = connect(cluster).await;
+        let client = Clients::steady_client(cluster);
         // The client finds the leader meanwhile.
         for id in ["a", "b", "c"] {
             send(&client, id, 0, "hi").await.expect("a healthy cluster");
@@ -288,7 +269,7 @@ fn a_send_takes_one_entry_and_one_round_trip() {
 fn a_read_marker_shares_the_commit_of_the_next_message() {
     let outcome = with_healthy_cluster(1, 1, async |cluster| {
         let (client, replica) = (
-            connect(cluster).await,
+            Clients::steady_client(cluster),
             cluster.hosts[0].replica().expect("a running node"),
         );
         for seen in 0..2 {

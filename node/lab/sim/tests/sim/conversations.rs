@@ -3,17 +3,12 @@
 //! Each answer contains the person's read position. That position must be at least the highest one confirmed before the
 //! request, and at most the highest one requested.
 //!
-//! Two smaller runs test races: marking as read during a deletion, and removing the same user several times at once.
-//!
-//! The markers here are those of log format 6, in the hidden topic. [`crate::chat`] tests the rows of format 7.
+//! A smaller run removes the same user several times at once.
 
 use std::{cell::Cell, time::Duration};
 
 use tokio::time::sleep;
-use wiber_protocol::{
-    chat::{conversation::MARKERS_FORMAT, list_lines::ConversationReply, people::PeopleReply},
-    upkeep::NEWEST_LOG_FORMAT,
-};
+use wiber_protocol::chat::{list_lines::ConversationReply, people::PeopleReply};
 use wiber_sim::{clients::Wire, cluster::Cluster, run::with_healthy_cluster};
 use wiber_state::mutant::{Mutant, set_active_mutant};
 
@@ -61,22 +56,8 @@ async fn run_device(cluster: &Cluster, node: usize, oracle: &Oracle) {
     }
 }
 
-pub(crate) async fn switch_format(cluster: &Cluster, format: u32) {
-    let leader = cluster
-        .hosts
-        .iter()
-        .find(|host| host.leads())
-        .and_then(|host| host.replica());
-    let switched = leader
-        .expect("a leader")
-        .switch_format(format, "switch-format")
-        .await;
-    switched.expect("all nodes know the format");
-}
-
-fn failure_of_markers(seed: u64, mutant: Option<Mutant>) -> Option<String> {
+fn failure_of_markers(seed: u64) -> Option<String> {
     let outcome = with_healthy_cluster(seed, 3, async |cluster| {
-        set_active_mutant(mutant);
         for _ in 0..MESSAGES {
             assert!(
                 ask(cluster, 0, "PUB dm:ada:bob ada: hi")
@@ -84,7 +65,6 @@ fn failure_of_markers(seed: u64, mutant: Option<Mutant>) -> Option<String> {
                     .is_some_and(|line| line.starts_with("OK "))
             );
         }
-        switch_format(cluster, MARKERS_FORMAT).await;
         let oracle = Oracle::default();
         let cuts = async {
             for (node, from) in [(0, 100), (1, 150), (2, 200)] {
@@ -107,56 +87,13 @@ fn failure_of_markers(seed: u64, mutant: Option<Mutant>) -> Option<String> {
 #[test]
 fn a_marker_moves_only_forward() {
     for seed in 0..4 {
-        assert_eq!(failure_of_markers(seed, None), None, "seed {seed}");
+        assert_eq!(failure_of_markers(seed), None, "seed {seed}");
     }
-}
-
-#[test]
-fn a_marker_without_its_condition_is_detected() {
-    let found = (0..4).find_map(|seed| failure_of_markers(seed, Some(Mutant::MarkerUnconditional)));
-    assert!(found.is_some_and(|text| text.contains("the marker moved")));
-}
-
-fn failure_of_deletions(seed: u64, mutant: Option<Mutant>) -> Option<String> {
-    let outcome = with_healthy_cluster(seed, 3, async |cluster| {
-        set_active_mutant(mutant);
-        switch_format(cluster, MARKERS_FORMAT).await;
-        for round in 0..40 {
-            ask(cluster, 0, "PUB dm:ada:bob hi").await;
-            let deletion = async {
-                sleep(Duration::from_millis(round / 2)).await;
-                ask(cluster, 2, "TOPIC dm:ada:bob --delete").await
-            };
-            let answers = tokio::join!(
-                ask(cluster, 1, "MARK dm:ada:bob ada 99 dm:ada:bob bob 99"),
-                deletion
-            );
-            assert!(
-                <[_; 2]>::from(answers)
-                    .iter()
-                    .all(|line| line.as_ref().is_some_and(|line| line.starts_with("OK ")))
-            );
-            for host in cluster.hosts.iter() {
-                if let Some(Err(violation)) = host.replica().map(|replica| replica.state().check()) {
-                    cluster.world.fail(violation.to_string());
-                }
-            }
-        }
-    });
-    outcome.failure
-}
-
-#[test]
-fn no_marker_outlives_its_conversation() {
-    assert_eq!((0..4).find_map(|seed| failure_of_deletions(seed, None)), None);
-    let found = (0..4).find_map(|seed| failure_of_deletions(seed, Some(Mutant::LateMarkerStored)));
-    assert!(found.is_some_and(|text| text.contains("outlived")));
 }
 
 fn failure_of_removals(seed: u64, mutant: Option<Mutant>) -> Option<String> {
     let outcome = with_healthy_cluster(seed, 3, async |cluster| {
         set_active_mutant(mutant);
-        switch_format(cluster, NEWEST_LOG_FORMAT).await;
         let confirmed = Cell::new(0);
         let operator = async |node| {
             for command in ["REMOVE ada", "REMOVED ada"].repeat(60) {
@@ -178,6 +115,6 @@ fn failure_of_removals(seed: u64, mutant: Option<Mutant>) -> Option<String> {
 #[test]
 fn the_time_of_a_removal_only_rises() {
     assert_eq!((0..4).find_map(|seed| failure_of_removals(seed, None)), None);
-    let found = (0..4).find_map(|seed| failure_of_removals(seed, Some(Mutant::MarkerUnconditional)));
+    let found = (0..4).find_map(|seed| failure_of_removals(seed, Some(Mutant::RemovalUnconditional)));
     assert!(found.is_some_and(|text| text.contains("moved back")));
 }

@@ -18,7 +18,7 @@ fn a_leader_that_is_deposed_during_a_cut_deletes_its_log() {
         let purged = || replica.log().purged().map(|(_, index)| index);
 
         let mut wire = Wire::connect(cluster, old).expect("a node that listens");
-        // Declare a queue, which switches the log to the newer format that an erasure needs.
+        // Declare a queue.
         wire.send("QUEUE q").await;
         let answer = wire.read_line(Duration::from_secs(1)).await.expect("an answer");
         assert!(answer.starts_with("OK "), "{answer}");

@@ -3,11 +3,7 @@
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::sleep;
-use wiber_protocol::{
-    chat::op::PARTICIPANTS_FORMAT,
-    config::Retention,
-    upkeep::{HISTORY_FORMAT, NEWEST_LOG_FORMAT},
-};
+use wiber_protocol::config::Retention;
 use wiber_sim::{
     clients::Wire,
     cluster::Cluster,
@@ -74,9 +70,6 @@ fn a_replaced_leader_that_cannot_save_the_new_term_sends_its_clients_away() {
 #[test]
 fn users_are_removed_on_full_disks() {
     let outcome = with_healthy_cluster(0, 3, async |cluster| {
-        let replica = cluster.hosts[leader(cluster)].replica().expect("a replica");
-        let switched = replica.switch_format(NEWEST_LOG_FORMAT, "switch-format").await;
-        switched.expect("all nodes know the format");
         let flood = format!("PUBLISH t 200000\n{}", "x".repeat(200_000));
         while !ask(cluster, 0, &flood).await.contains("disk is full") {
             cluster.hosts.iter().for_each(|host| host.set_free_bytes(Some(0)));
@@ -122,42 +115,31 @@ async fn erase_flooder(cluster: &Cluster) -> String {
 
 #[test]
 fn erasing_a_flooder_fits_the_reserve_and_leaves_room_for_removals_and_blocks() {
-    for (format, expected) in [
-        (PARTICIPANTS_FORMAT, "disk is full"),
-        (HISTORY_FORMAT, r#""messages":5000"#),
-    ] {
-        let plan = Plan {
-            seed: 1,
-            broken: None,
-            is_kept: false,
-        };
-        let outcome = run_in(plan, async |world| {
-            let cluster =
-                Cluster::formed_together(world.clone(), 1, Retention::default(), WindowLimits::DEFAULT);
-            cluster.hosts[0].first_log_format.store(format, Relaxed);
-            cluster.hosts[0].reserve_bytes.store(128 << 10, Relaxed);
-            cluster.start_unwatched();
-            let is_ready = || {
-                let replica = cluster.hosts[0].replica();
-                cluster.has_formed() && replica.is_some_and(|replica| replica.state().log_format() == format)
-            };
-            assert!(until(is_ready, HANDOVER_TIME).await);
-            let answer = erase_flooder(&cluster).await;
-            assert!(answer.contains(expected), "{answer}");
-            // These notices use up what is left for deletions.
-            for offset in (2..10_000).step_by(2) {
-                if ask(&cluster, 0, &format!("DELETE team {offset}"))
-                    .await
-                    .contains("disk is full")
-                {
-                    break;
-                }
+    let plan = Plan {
+        seed: 1,
+        broken: None,
+        is_kept: false,
+    };
+    let outcome = run_in(plan, async |world| {
+        let cluster = Cluster::formed_together(world.clone(), 1, Retention::default(), WindowLimits::DEFAULT);
+        cluster.hosts[0].reserve_bytes.store(128 << 10, Relaxed);
+        cluster.start_unwatched();
+        assert!(until(|| cluster.has_formed(), HANDOVER_TIME).await);
+        let answer = erase_flooder(&cluster).await;
+        assert!(answer.contains(r#""messages":5000"#), "{answer}");
+        // These notices use up what is left for deletions.
+        for offset in (2..10_000).step_by(2) {
+            if ask(&cluster, 0, &format!("DELETE team {offset}"))
+                .await
+                .contains("disk is full")
+            {
+                break;
             }
-            let blocks = (0..20).map(|number| format!("BLOCK person{number} bot"));
-            for command in blocks.chain(["ROOM REMOVE team max".to_owned()]) {
-                assert_eq!(ask(&cluster, 0, &command).await, "OK changed true");
-            }
-        });
-        assert_eq!(outcome.failure, None);
-    }
+        }
+        let blocks = (0..20).map(|number| format!("BLOCK person{number} bot"));
+        for command in blocks.chain(["ROOM REMOVE team max".to_owned()]) {
+            assert_eq!(ask(&cluster, 0, &command).await, "OK changed true");
+        }
+    });
+    assert_eq!(outcome.failure, None);
 }

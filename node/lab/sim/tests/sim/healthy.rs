@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use wiber_broker::Cancelled;
 use wiber_broker::{Replica, platform::runtime};
 use wiber_memory_disk::DiskCounts;
 use wiber_protocol::pattern::Pattern;
@@ -241,10 +240,9 @@ fn a_cancelled_erasure_stays_cancelled_and_copies_nothing_more() {
         let mut wire = Wire::connect(cluster, 0).expect("a node that listens");
         publish(&mut wire, 1).await;
         let replica = cluster.hosts[0].replica().expect("a running node");
-        replica.switch_format(4, "switch-format").await.expect("a leader");
-        assert_eq!(replica.cancel_erasure().await.ok(), Some(Cancelled::Nothing));
+        assert_eq!(replica.cancel_erasure().await.ok(), Some(false));
         replica.erase().await.expect("a leader");
-        assert_eq!(replica.cancel_erasure().await.ok(), Some(Cancelled::ForGood));
+        assert_eq!(replica.cancel_erasure().await.ok(), Some(true));
         tokio::time::sleep(Duration::from_secs(5)).await;
         let upkeep = replica.state().upkeep.clone();
         assert_eq!(

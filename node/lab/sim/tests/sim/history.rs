@@ -3,7 +3,6 @@
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::sleep;
-use wiber_protocol::upkeep::HISTORY_FORMAT;
 use wiber_sim::{
     cluster::Cluster,
     host::ProcessEnd,
@@ -21,11 +20,6 @@ const CONVERSATIONS: usize = 40;
 /// The background tasks finish within this time.
 const SETTLING_TIME: Duration = Duration::from_secs(8);
 
-async fn switch(cluster: &Cluster, format: u32) {
-    let switched = leader(cluster).switch_format(format, "switch-format").await;
-    switched.expect("all nodes know the format");
-}
-
 /// Sends one message to each conversation, once a second.
 async fn talk(cluster: &Cluster, rounds: usize) {
     let commands: Vec<_> = (0..CONVERSATIONS)
@@ -42,7 +36,7 @@ fn start_of(cluster: &Cluster, topic: &str) -> u64 {
 }
 
 #[test]
-fn the_switch_frees_old_messages_and_new_ones_add_nothing() {
+fn old_messages_take_no_spans() {
     let outcome = with_healthy_cluster(0, 1, async |cluster| {
         let spans = || -> usize {
             leader(cluster)
@@ -52,10 +46,6 @@ fn the_switch_frees_old_messages_and_new_ones_add_nothing() {
                 .map(|(_, topic)| topic.span_count())
                 .sum()
         };
-        switch(cluster, HISTORY_FORMAT - 1).await;
-        talk(cluster, 20).await;
-        assert!(spans() > 5 * CONVERSATIONS);
-        switch(cluster, HISTORY_FORMAT).await;
         talk(cluster, 20).await;
         sleep(SETTLING_TIME).await;
         assert_eq!(spans(), CONVERSATIONS);
@@ -70,7 +60,6 @@ fn the_switch_frees_old_messages_and_new_ones_add_nothing() {
 #[test]
 fn a_start_needs_no_old_index_segment() {
     let outcome = with_healthy_cluster(0, 1, async |cluster| {
-        switch(cluster, HISTORY_FORMAT).await;
         talk(cluster, 10).await;
         // The ids of these messages leave the dedup window.
         sleep(Duration::from_mins(11)).await;
@@ -101,7 +90,6 @@ fn a_start_needs_no_old_index_segment() {
 #[test]
 fn limits_that_are_set_late_delete_the_right_messages() {
     let outcome = with_healthy_cluster(0, 1, async |cluster| {
-        switch(cluster, HISTORY_FORMAT).await;
         ask(cluster, &format!("PUB dm:a1:b {:-<8000}", ""), 1).await;
         talk(cluster, 30).await;
         sleep(Duration::from_secs(100)).await;
@@ -122,7 +110,6 @@ fn limits_that_are_set_late_delete_the_right_messages() {
 fn an_entry_that_never_got_a_locator_leaves_the_log_with_its_records() {
     const TEXT: &[u8] = b"the damaged one";
     let outcome = with_healthy_cluster(0, 1, async |cluster| {
-        switch(cluster, HISTORY_FORMAT).await;
         ask(cluster, "PUB old the damaged one", 1).await;
         for _ in 0..100 {
             ask(cluster, &format!("PUB old {:-<2000}", ""), 1).await;

@@ -5,7 +5,6 @@
 use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf, time::Duration};
 
 use tokio::time::sleep;
-use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 use wiber_sim::{clients::Wire, cluster::Cluster, dice::Dice, host::ProcessEnd, run::with_healthy_cluster};
 use wiber_state::mutant::{Mutant, set_active_mutant};
 
@@ -63,10 +62,6 @@ impl<'a> Case<'a> {
     /// Fills the topics. Includes the special cases that locators must handle: duplicates, replaced keys, adjacent
     /// records of the same topic, and a topic that is deleted and starts again at offset 1.
     async fn new(cluster: &'a Cluster) -> Self {
-        let switched = leader(cluster)
-            .switch_format(NEWEST_LOG_FORMAT, "switch-format")
-            .await;
-        switched.expect("all nodes know the format");
         ask(cluster, "TOPIC t0 --create --keep-per-key 1", 1).await;
         for round in 0..ROUNDS {
             if round == ROUNDS / 2 {

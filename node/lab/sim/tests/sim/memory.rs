@@ -7,7 +7,7 @@ use std::{
 };
 
 use tokio::time::sleep;
-use wiber_protocol::{status::MemoryStatus, upkeep::NEWEST_LOG_FORMAT};
+use wiber_protocol::status::MemoryStatus;
 use wiber_sim::{
     clients::Wire,
     cluster::Cluster,
@@ -60,9 +60,6 @@ async fn check(cluster: &Cluster, node: usize, commands: &str, starts: &[&str]) 
 /// Stores a conversation, a room and a block, and restarts a follower with little memory. Returns that follower.
 async fn prepare(cluster: &Cluster) -> usize {
     let at = leader(cluster).expect("a leader");
-    let replica = cluster.hosts[at].replica().expect("a replica");
-    let switched = replica.switch_format(NEWEST_LOG_FORMAT, "switch-format").await;
-    switched.expect("all nodes know the format");
     for command in [
         "SEND dm:ada:bob ada first 1",
         "ROOM ADD team ada",

@@ -135,11 +135,6 @@ fn cluster_time_with_too_small_a_bound_is_detected() {
 }
 
 #[test]
-fn delivering_a_finished_group_record_is_detected() {
-    assert_detected_as(Mutant::HandOutUnchecked, "is not counted in the log");
-}
-
-#[test]
 fn a_node_that_pulls_while_it_is_behind_is_detected() {
     assert_detected_as(Mutant::BehindNodePulls, "to no client");
 }
@@ -190,11 +185,6 @@ fn a_leader_that_stays_with_a_hung_disk_is_detected() {
 #[test]
 fn a_full_work_queue_that_cannot_be_consumed_is_detected() {
     assert_detected_as(Mutant::NoRoomToConsume, "cannot be consumed");
-}
-
-#[test]
-fn acknowledgements_missing_in_a_checkpoint_are_detected() {
-    assert_detected_as(Mutant::AcksNotInCheckpoint, "by the log it is at offset");
 }
 
 #[test]

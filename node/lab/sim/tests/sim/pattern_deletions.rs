@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use wiber_protocol::{line::RecordDetails, upkeep::NEWEST_LOG_FORMAT};
+use wiber_protocol::line::RecordDetails;
 use wiber_sim::{clients::Wire, cluster::Cluster, host::ProcessEnd, run::with_healthy_cluster};
 
 /// Sends a command to the first node, and returns all lines that arrive until the node stops sending.
@@ -61,10 +61,6 @@ fn a_loss_is_reported_after_a_restart_after_cleaning_and_after_a_snapshot() {
                 .and_then(|host| host.replica())
                 .expect("a leader")
         };
-        leader()
-            .switch_format(NEWEST_LOG_FORMAT, "switch-format")
-            .await
-            .expect("all nodes know the format");
         let publish = async |topic| {
             for _ in 0..10 {
                 ask(cluster, &format!("PUBLISH {topic} 3000\n{:-<3000}", "")).await;

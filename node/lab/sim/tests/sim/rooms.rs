@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use wiber_protocol::{config::NetworkKind::Wan, upkeep::NEWEST_LOG_FORMAT};
+use wiber_protocol::config::NetworkKind::Wan;
 use wiber_sim::run::{Plan, catch_panics, rooms, with_distant_cluster};
 use wiber_state::mutant::{Mutant, set_active_mutant};
 
-use crate::conversations::{ask, switch_format};
+use crate::conversations::ask;
 
 fn assert_seeds_pass(seeds: std::ops::Range<u64>) {
     catch_panics();
@@ -37,7 +37,6 @@ fn two_simultaneous_changes_of_different_options_both_hold() {
     for mutant in [None, Some(Mutant::JoinIgnoresPendingChange)] {
         let outcome = with_distant_cluster(1, Wan, 3, (20, 1), async |cluster| {
             set_active_mutant(mutant);
-            switch_format(cluster, NEWEST_LOG_FORMAT).await;
             let mut lost = 0;
             for round in 0..30 {
                 let room = format!("room{round}");

@@ -13,7 +13,6 @@ use wiber_broker::{
 };
 use wiber_protocol::chat::{
     calls::{Call, Caller, Listable, NewMessage, Position, Reply, Start},
-    op::PARTICIPANTS_FORMAT,
     requests::Response,
     rooms::Right,
 };
@@ -78,16 +77,6 @@ fn a_user_lists_and_marks_only_the_conversations_that_it_may_read() {
             person: "zoe".into(),
             offset: 1,
         };
-        let refusal = session
-            .mark_read(&[mark("dm:b:zoe")])
-            .await
-            .expect_err("an older format");
-        assert!(refusal.to_string().contains("switch-format"), "{refusal}");
-        let leader = cluster.hosts[0].replica().expect("a running node");
-        let switched = leader
-            .switch_format(wiber_protocol::chat::conversation::MARKERS_FORMAT, "a test")
-            .await;
-        switched.expect("the node knows the format");
         assert_eq!(session.mark_read(&[mark("dm:b:zoe")]).await.ok(), Some(vec![1]));
         assert!(session.mark_read(&[mark("dm:a:zoe")]).await.is_err());
     });
@@ -139,7 +128,6 @@ fn calls_of_ada() -> [Call; 6] {
 #[test]
 fn a_login_without_the_right_is_refused_each_kind_of_call() {
     let outcome = with_healthy_cluster(1, 1, async |cluster| {
-        crate::conversations::switch_format(cluster, PARTICIPANTS_FORMAT).await;
         for (publish, subscribe) in [(">", ">"), (">", "other"), ("other", ">"), ("other", "other")] {
             let entry =
                 json!({ "name": "app", "password_hash": "", "publish": [publish], "subscribe": [subscribe] });

@@ -5,13 +5,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use wiber_client::{Amendment, Client, DirectMessage};
-use wiber_protocol::chat::{
-    message::AMENDMENTS_FORMAT,
-    requests::{MessagesQuery, Request, Response},
-};
+use wiber_protocol::chat::requests::{MessagesQuery, Request, Response};
 use wiber_sim::{clients::Clients, cluster::Cluster, run::with_healthy_cluster};
-
-use crate::conversations::switch_format;
 
 const TALK: &str = "dm:ada:bob";
 /// The rows in memory have moved into a locator after this time.
@@ -19,7 +14,6 @@ const LOCATOR_TIME: Duration = Duration::from_secs(15);
 
 /// Returns a client of a cluster that has one message.
 async fn with_message(cluster: &Cluster) -> Client {
-    switch_format(cluster, AMENDMENTS_FORMAT).await;
     let client = Clients::steady_client(cluster);
     let message = DirectMessage::new("ada", "bob", "hi").expect("valid names");
     client.send_direct(&message).await.expect("a healthy cluster");

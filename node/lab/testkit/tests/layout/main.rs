@@ -167,3 +167,81 @@ fn markup_reaches_the_page_only_through_the_type_that_escapes() {
         }
     }
 }
+
+/// The code that replays, decodes or converts old logs.
+const KNOWS_OLD_FORMATS: [&str; 6] = [
+    "node/state/",
+    "node/protocol/",
+    "node/storage/",
+    "node/folder/",
+    "node/broker/src/upgrade",
+    "node/broker/src/index/tests",
+];
+
+/// Returns whether a line names the constant of an old log format, or compares a format with a number below 8.
+fn knows_old_format(line: &str, old_names: &[&str]) -> bool {
+    let words: Vec<_> = line
+        .split(|c: char| !c.is_alphanumeric() && c != '_')
+        .filter(|word| !word.is_empty())
+        .collect();
+    let is_compared = [" < ", " <= ", " > ", " >= ", " == ", " != ", ".."]
+        .iter()
+        .any(|sign| line.contains(sign));
+    let names_format = words
+        .iter()
+        .any(|word| word.ends_with("log_format") || *word == "format")
+        && !line.contains("format!");
+    let has_old_number = words.iter().any(|word| matches!(word.parse(), Ok(1..8_u32)));
+    words
+        .iter()
+        .any(|word| old_names.contains(word) || *word == "is_format_2")
+        || is_compared && names_format && has_old_number
+}
+
+#[test]
+fn only_the_state_the_codecs_and_the_upgrade_know_old_log_formats() {
+    let read = |path: &PathBuf| fs::read_to_string(path).expect("the file can be read");
+    let definitions: Vec<_> = rust_files(&root().join("node/protocol/src"))
+        .iter()
+        .map(read)
+        .collect();
+    let old_names: Vec<_> = (definitions.iter().flat_map(|text| text.lines()))
+        .filter_map(|line| line.strip_prefix("pub const ")?.split_once(": u32 = "))
+        .filter(|(name, value)| {
+            name.ends_with("_FORMAT") && value.starts_with(|digit| ('1'..'8').contains(&digit))
+        })
+        .map(|(name, _)| name)
+        .collect();
+    assert!(knows_old_format(
+        "if state.log_format() >= JOBS_FORMAT {",
+        &old_names
+    ));
+    assert!(knows_old_format(
+        "if replica.log_format.current() < 3 {",
+        &old_names
+    ));
+    let mut found = Vec::new();
+    for path in ["app", "node", "server"]
+        .iter()
+        .flat_map(|folder| rust_files(&root().join(folder)))
+    {
+        let name = path
+            .strip_prefix(root())
+            .expect("a file of the workspace")
+            .display()
+            .to_string();
+        if KNOWS_OLD_FORMATS.iter().any(|start| name.starts_with(start)) || name.contains("/tests/layout/") {
+            continue;
+        }
+        let text = read(&path);
+        let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+        found.extend(
+            code.filter(|line| knows_old_format(line, &old_names))
+                .map(|line| format!("{name}: {line}")),
+        );
+    }
+    assert!(
+        found.is_empty(),
+        "old formats are never served, so these lines are dead: {found:#?}"
+    );
+}

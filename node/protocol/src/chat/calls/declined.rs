@@ -16,9 +16,7 @@ pub enum Declined {
     NeedsTopic,
     #[error("the message needs a search of the log")]
     NeedsSearch,
-    #[error(
-        "quiet messages, rooms, blocks, deleting and --app-queue need log format 7: run `wiber switch-format`"
-    )]
+    #[error("this needs a newer log format: upgrade all nodes, and run `wiber switch-format`")]
     NeedsFormat,
     #[error("the node is overloaded: try again later")]
     Overloaded,
@@ -34,16 +32,10 @@ pub enum Declined {
     NoQueue,
     #[error(transparent)]
     Refused(ChatRefusal),
-    #[error("edits and reactions need log format 8: run `wiber switch-format`")]
-    NeedsAmendments,
     #[error("a message takes 50 different reactions, and 20 of each person")]
     TooManyReactions,
     #[error("a person edits only their own messages")]
     ForeignMessage,
-    #[error(
-        "titles, settings, reports, exports and imports of chats need log format 8: run `wiber switch-format`"
-    )]
-    NeedsUpdates,
     #[error("the conversation has no message yet")]
     NoSuchChat,
     #[error("`after` is the `next_after` of the previous page")]
@@ -58,7 +50,7 @@ impl Declined {
             Self::LostPosition | Self::CannotTell => "unknown_seen",
             Self::NoSuchChat => "no_such_chat",
             Self::BadCursor => "bad_cursor",
-            Self::NeedsFormat | Self::NeedsAmendments | Self::NeedsUpdates => "needs_upgrade",
+            Self::NeedsFormat => "needs_upgrade",
             Self::TooManyReactions => "too_many_reactions",
             Self::NeedsTopic | Self::NeedsSearch | Self::Overloaded => "unavailable",
             Self::NotARoom => "not_a_room",
@@ -83,7 +75,7 @@ impl Declined {
 wire! { Compact:
     enum Declined {
         0 => Denied, 1 => LostPosition, 2 => CannotTell, 3 => NeedsTopic, 4 => NeedsSearch, 5 => NeedsFormat, 6 => Overloaded,
-        7 => NotARoom, 8 => NoSuchMessage, 9 => DeleteDenied, 10 => NoQueue, 11 => Refused(refusal), 12 => NeedsAmendments,
-        13 => TooManyReactions, 14 => ForeignMessage, 15 => NeedsUpdates, 16 => NoSuchChat, 17 => BadCursor,
+        7 => NotARoom, 8 => NoSuchMessage, 9 => DeleteDenied, 10 => NoQueue, 11 => Refused(refusal),
+        13 => TooManyReactions, 14 => ForeignMessage, 16 => NoSuchChat, 17 => BadCursor,
     }
 }

@@ -13,13 +13,12 @@ use wiber_protocol::{
 use crate::{
     State,
     invariant::{CheckResult, Invariant},
-    mutant::{self, Mutant},
 };
 
 impl State {
     /// Refuses a read marker whose conversation was deleted after the marker was sent, or that comes after the switch.
     pub(in crate::apply) fn marker_refusal(&self, record: &Record) -> Option<PublishOutcome> {
-        if *record.topic != *MARKERS_TOPIC || mutant::is_broken(Mutant::LateMarkerStored) {
+        if *record.topic != *MARKERS_TOPIC {
             return None;
         }
         let (topic, _) = marked_side(record.extras().key.as_deref()?)?;

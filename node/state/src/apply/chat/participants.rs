@@ -154,10 +154,7 @@ impl State {
                 read,
                 created,
             } => {
-                if self.take_old_marker(name, side.into(), record)
-                    && created == current
-                    && !mutant::is_broken(Mutant::AdoptionLosesMarker)
-                {
+                if self.take_old_marker(name, side.into(), record) && created == current {
                     let offset = self.topics.edit(name, 0, |topic| {
                         topic.edit_participant(side.into(), |row, end| row.mark_read(read.min(end)));
                         topic.markers()[usize::from(side)]

@@ -3,8 +3,6 @@
 //! Whoever knows a line that counts as a secret can sign in as any user, and nothing else would reveal the mistake. So
 //! one public or doubtful line refuses the whole file. The operator can vouch for a doubtful line with a mark above it.
 //! The mark is a comment, so that older gateways read the same keys from a marked file.
-//!
-//! The libraries for Python and TypeScript repeat this rule. `node/sdk/tests/key-files.json` tests all three.
 
 use super::{is_public, patterns, to_utf8};
 

@@ -4,7 +4,6 @@
 
 use serde_json::{Value, json};
 
-use super::released_format;
 use crate::{
     cluster::nats::Client,
     released::{format_2::assert_includes, groups},
@@ -29,11 +28,9 @@ impl FeatureRounds {
         }
         for round in 0..self.rounds {
             check_round(cluster, round);
-            if released_format() >= 7 {
-                check_room(cluster, round);
-            }
+            check_room(cluster, round);
         }
-        let (round, format) = (self.rounds, released_format());
+        let round = self.rounds;
         if let Some(receipt) = self.receipt.take() {
             let topic = format!("served.kept.{}", round - 1);
             wait_for("the running job is finished", TIMEOUT, || {
@@ -48,19 +45,13 @@ impl FeatureRounds {
             });
         }
         add_group(cluster, &format!("served.jobs.{round}"));
-        if format >= 2 {
-            add_topic(cluster, &format!("served.kept.{round}"));
-            let (name, [stream, consumer]) = (format!("served{round}"), nats_settings());
-            let mut client = Client::connect_to(cluster, 0);
-            client.add_stream(&name, stream);
-            client.add_consumer(&name, "c", consumer);
-        }
-        if format >= 3 {
-            self.receipt = Some(start_job(cluster, &format!("served.kept.{round}")));
-        }
-        if format >= 7 {
-            add_room(cluster, round);
-        }
+        add_topic(cluster, &format!("served.kept.{round}"));
+        let (name, [stream, consumer]) = (format!("served{round}"), nats_settings());
+        let mut client = Client::connect_to(cluster, 0);
+        client.add_stream(&name, stream);
+        client.add_consumer(&name, "c", consumer);
+        self.receipt = Some(start_job(cluster, &format!("served.kept.{round}")));
+        add_room(cluster, round);
         self.rounds += 1;
     }
 }
@@ -70,7 +61,6 @@ fn add_group(cluster: &Cluster, topic: &str) {
         cluster.await_answer(0, &format!("PUB {topic} --id {topic}-{job} x"), "OK ");
     }
     let subscribe = format!("SUBSCRIBE {topic} --group g --ack-timeout 3600000 --max-deliveries 7");
-    // Before log format 3, only the leader serves members.
     wait_for("a member joins", TIMEOUT, || {
         let answer = cluster.conn(cluster.wait_for_leader()).ask(&subscribe);
         answer.starts_with("OK subscribed").then_some(())
@@ -95,12 +85,10 @@ fn nats_settings() -> [Value; 2] {
     let mut stream = json!({ "max_msgs": 9, "max_bytes": 9000, "max_msgs_per_subject": 3, "discard": "new" });
     let mut consumer =
         json!({ "ack_policy": "explicit", "ack_wait": hour, "max_deliver": 4, "max_ack_pending": 6 });
-    if released_format() >= 3 {
-        stream["retention"] = json!("interest");
-        stream["max_age"] = json!(hour);
-        consumer["backoff"] = json!([hour, 2 * hour]);
-        consumer["metadata"] = json!({ "wiber.order": "key", "wiber.dead_letters": "true" });
-    }
+    stream["retention"] = json!("interest");
+    stream["max_age"] = json!(hour);
+    consumer["backoff"] = json!([hour, 2 * hour]);
+    consumer["metadata"] = json!({ "wiber.order": "key", "wiber.dead_letters": "true" });
     [stream, consumer]
 }
 
@@ -160,9 +148,6 @@ fn check_round(cluster: &Cluster, round: usize) {
             .find(|group| group["topic"] == jobs);
         let expected = json!({ "next_offset": 3, "ack_timeout_ms": 3_600_000, "max_deliveries": 7 });
         assert_includes(&group.expect("a group"), &expected);
-        if released_format() < 2 {
-            continue;
-        }
         let expected = json!({ "settings": {
             "max_age_ms": 3_600_000, "max_bytes": 1000, "max_records": 5, "discard": "new", "keep_per_key": 2,
             "deny_delete": true, "description": "kept",
@@ -180,14 +165,12 @@ fn check_round(cluster: &Cluster, round: usize) {
             assert_includes(&client.call_jetstream_api(name, &json!({}))["config"], &expected);
         }
     }
-    if released_format() >= 3 {
-        let expected = json!({
-            "created": false, "ack_timeout_ms": 3_600_000, "max_deliveries": 9, "backoff_ms": [1000, 60_000],
-            "order": "key", "on_exhausted": "hold", "keys": "a.>",
-        });
-        let settings = await_json_answer(cluster, 0, &format!("GROUP {kept} g --set"), "OK group_set ");
-        assert_includes(&settings, &expected);
-    }
+    let expected = json!({
+        "created": false, "ack_timeout_ms": 3_600_000, "max_deliveries": 9, "backoff_ms": [1000, 60_000],
+        "order": "key", "on_exhausted": "hold", "keys": "a.>",
+    });
+    let settings = await_json_answer(cluster, 0, &format!("GROUP {kept} g --set"), "OK group_set ");
+    assert_includes(&settings, &expected);
 }
 
 /// Repeats a command until its answer begins with `prefix`. Returns the rest of the answer, parsed as JSON.

@@ -7,13 +7,6 @@ use rustix::process::Signal;
 use super::*;
 use crate::support::rows::parse_record;
 
-/// Starts a cluster in log format 1. Before format 3, the leader coordinates all groups.
-fn start_before_format_3() -> Cluster {
-    let mut cluster = Cluster::with_long_timeouts();
-    (0..3).for_each(|at| cluster.start_node_with(at, &["--first-log-format", "1"]));
-    cluster
-}
-
 #[test]
 fn a_member_of_a_follower_keeps_its_records_and_gets_those_of_a_frozen_leader() {
     let cluster = Cluster::start_with_long_timeouts();
@@ -33,26 +26,6 @@ fn a_member_of_a_follower_keeps_its_records_and_gets_those_of_a_frozen_leader() 
         ask_and_next_delivery(&mut heir, "NACK t g 2", "OK nacked t g 2"),
         (2, 2)
     );
-}
-
-#[test]
-fn before_format_3_a_follower_redirects_members_and_accepts_acknowledgements() {
-    let cluster = start_before_format_3();
-    let (leader, follower) = (cluster.wait_for_leader(), cluster.follower());
-    let redirect = format!("REDIRECT 127.0.0.1 {}", cluster.port(leader));
-    let mut conn = cluster.conn(follower);
-    conn.check_answer("SUBSCRIBE t --group g", &redirect);
-    let mut a = join_group(&cluster, leader, "");
-    publish(&mut conn, 1..=2);
-    assert_eq!((next_delivery(&mut a), next_delivery(&mut a)), ((1, 1), (2, 1)));
-    ack(&mut conn, 2);
-    ack(&mut conn, 1);
-    await_next_offset(&mut conn, 3);
-    assert_eq!(
-        listed_group(&mut conn).expect("the group")["members"],
-        Value::Null
-    );
-    conn.check_answer("NACK t g 1", "ERR not_delivered 1");
 }
 
 /// Joins the consumer group at the current leader. If the leader changes in the meantime, tries again.
@@ -104,45 +77,6 @@ fn a_group_keeps_its_state_under_the_next_leader_and_after_a_crash_of_all_nodes(
         ),
         (&5.into(), &60_000.into(), &3.into())
     );
-}
-
-/// The old leader is suspended and not killed, so that its connections stay open while another node becomes the leader.
-#[test]
-fn before_format_3_a_membership_ends_with_its_leader_and_no_record_is_lost() {
-    let cluster = start_before_format_3();
-    let old = cluster.wait_for_leader();
-    let others: Vec<usize> = (0..3).filter(|at| *at != old).collect();
-    let mut a = join_group(&cluster, old, "--ack-timeout 60000");
-    publish(&mut cluster.conn(old), 1..=3);
-    assert_eq!(
-        [
-            next_delivery(&mut a),
-            next_delivery(&mut a),
-            next_delivery(&mut a)
-        ],
-        [(1, 1), (2, 1), (3, 1)]
-    );
-    ack(&mut a, 2);
-    cluster.signal(old, Signal::STOP);
-    let new = wait_for("another leader", TIMEOUT, || cluster.leader_among(&others));
-    publish(&mut cluster.conn(new), 4..=4);
-    cluster.signal(old, Signal::CONT);
-    a.expect("ENDED t not_leader");
-    a.check_answer("UNSUB t", "ERR not_subscribed t");
-    let mut b = join_at_leader(&cluster);
-    assert_eq!(
-        [
-            next_delivery(&mut b),
-            next_delivery(&mut b),
-            next_delivery(&mut b)
-        ],
-        [(1, 2), (3, 2), (4, 1)]
-    );
-    // `a` is no longer a member of the group, but can still acknowledge a record that it received before.
-    ack(&mut a, 3);
-    ack(&mut b, 1);
-    ack(&mut b, 4);
-    await_next_offset(&mut a, 5);
 }
 
 /// Regression test: when the leader changed during a record's last delivery attempt, the new leader made the record a

@@ -137,24 +137,3 @@ fn a_schedule_is_abandoned_when_its_last_worker_has_gone() {
     await_schedule(conn, "s", |of| of.abandoned);
     assert!(!set_schedule(conn, "s --queue a --cron @yearly").abandoned);
 }
-
-#[test]
-fn format_4_refuses_them_and_does_not_switch() {
-    let mut cluster = Cluster::with_nodes(1);
-    cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", "4");
-    cluster.start();
-    cluster.await_answer(0, "QUEUE a", "OK ");
-    let before = set_schedule(&mut cluster.conn(0), "s --topic a --every 900000");
-    cluster.stop(0);
-    cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", "");
-    cluster.start();
-    for rest in ["--every 100", "--pause", "--run", "--delete"] {
-        cluster.await_answer(0, &format!("SCHEDULE s --queue a {rest}"), "ERR needs_upgrade ");
-    }
-    cluster.switch_format();
-    cluster.await_log_format(wiber_protocol::upkeep::NEWEST_LOG_FORMAT);
-    assert_eq!(
-        set_schedule(&mut cluster.conn(0), "s --queue a --every 900000"),
-        before
-    );
-}

@@ -6,7 +6,7 @@ use futures_util::FutureExt as _;
 use tokio::{task::unconstrained, time::Instant};
 use wiber_protocol::{
     record::Batch,
-    rpc::{ADVANCE_FRAMES, ForwardRequest, Request, Response},
+    rpc::{ForwardRequest, Request, Response},
     stream_op::{ConsumerOp, DeliveryRequest},
 };
 
@@ -46,13 +46,7 @@ impl Grants<'_> {
                 Instant::now() + replica.timings.advance_request_lifetime(),
                 None,
             ),
-            Leader::Other { member, term, .. }
-                if replica
-                    .links
-                    .link_to(member)
-                    .connected()
-                    .is_some_and(|peer| peer.max_frame_version() >= ADVANCE_FRAMES) =>
-            {
+            Leader::Other { member, term, .. } if replica.links.link_to(member).connected().is_some() => {
                 let records = Batch {
                     clock_ms: 0,
                     records: vec![record],

@@ -1,6 +1,5 @@
 //! Finds all obstacles to importing a stream before anything is copied.
 
-use wiber_protocol::import::IMPORT_FORMAT;
 use wiber_state::Key;
 
 use super::{Import, ManagedStream, Stream};
@@ -48,9 +47,6 @@ impl Import<'_> {
             name,
         } = self.stream;
         let mut found = Vec::from_iter(self.name_conflict());
-        if !replica.can_use_format(IMPORT_FORMAT) {
-            found.push(session.format_refusal(IMPORT_FORMAT));
-        }
         let checked = config::parse(config.as_bytes()).and_then(|mut config: StreamConfig| {
             found.extend(config.take_unknown().iter().map(|setting| unsupported(setting)));
             let (nodes, replicas) = (replica.other_members().len() + 1, config.num_replicas);

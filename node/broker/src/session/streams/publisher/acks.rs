@@ -86,13 +86,13 @@ impl Publisher {
         if broker.consumers.local(stream, consumer).is_some() {
             return Some(Answer::Accepted);
         }
-        let Some(replica) = broker
+        if broker
             .replica()
-            .filter(|replica| replica.state().streams.get(stream).is_some())
-        else {
+            .is_none_or(|replica| replica.state().streams.get(stream).is_none())
+        {
             return Some(Answer::NoConsumer(message.subject));
-        };
-        let op = if reason.is_empty() || replica.state().log_format() < 3 {
+        }
+        let op = if reason.is_empty() {
             ConsumerOp::Acknowledge(vec![(offset, ack)])
         } else {
             let reason = stored_error(&String::from_utf8_lossy(reason)).to_owned();

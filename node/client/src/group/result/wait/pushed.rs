@@ -1,4 +1,4 @@
-//! Waits for the result of a job in a queue. From log format 5 on, a node notifies the client when the job ends, so no
+//! Waits for the result of a job in a queue. A node notifies the client when the job ends, so no
 //! polling is needed.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};

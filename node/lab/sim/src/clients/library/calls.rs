@@ -4,7 +4,6 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::sleep;
 use wiber_client::{ClientOptions, GroupSetup, WorkError};
-use wiber_protocol::revocation::REVOCATIONS_FORMAT;
 
 use super::Program;
 use crate::{clients::Clients, say, topic_names::CALL_COUNTER_TOPIC};
@@ -21,7 +20,7 @@ impl Clients {
 
 impl Program {
     /// Sends numbered calls, so that the log shows when each call took effect: call N sets a group's `max_deliveries`
-    /// to N. Starts once the log format is at least `REVOCATIONS_FORMAT`.
+    /// to N.
     async fn send_numbered_calls(self) {
         self.clients.busy.fetch_add(1, Relaxed);
         let group = self
@@ -31,9 +30,6 @@ impl Program {
         let mut number = 0;
         while !self.clients.is_winding_down() {
             sleep(self.dice.duration_between(20, 300)).await;
-            if self.oracle().log_format() < REVOCATIONS_FORMAT {
-                continue;
-            }
             number += 1;
             let result = group.set(&GroupSetup::new().max_deliveries(number)).await;
             say!(

@@ -18,7 +18,6 @@ use wiber_protocol::{
         calls::{Allowance, Call, Declined, Listable, NewMessage, Position, Reply, Start},
         conversation::people_of,
         list_lines::ConversationQuery,
-        op::PARTICIPANTS_FORMAT,
     },
     topic_op::Setting,
 };
@@ -221,10 +220,9 @@ impl Action<'_> {
 
     async fn send(&self, new: &NewMessage) -> Verdict {
         let (program, NewMessage { topic, id, .. }, mut cost) = (self.program, new, 0);
-        let has_rows = program.oracle().log_format() >= PARTICIPANTS_FORMAT;
         program
             .oracle()
-            .with_chat(|chat| chat.talk(topic).begin_send(new, has_rows));
+            .with_chat(|chat| chat.talk(topic).begin_send(new));
         let may_search = program.dice.permille(900);
         let result = if program.dice.permille(500) {
             Ok(self.send_direct(new).await)
@@ -252,11 +250,6 @@ impl Action<'_> {
             Ok(Err(PublishError::Unknown(_))) | Err(CallError::Unknown(_)) => return Ok(()),
             Ok(Err(error)) if error.refusal() == Some(Refusal::UnknownSeen) => true,
             Err(CallError::Declined(Declined::LostPosition | Declined::CannotTell)) => true,
-            Ok(Err(PublishError::Rejected(_))) | Err(CallError::Declined(Declined::NeedsFormat))
-                if new.is_quiet && !has_rows =>
-            {
-                false
-            }
             Err(CallError::Declined(Declined::NeedsSearch)) if !may_search => false,
             Ok(Err(PublishError::Unavailable(_))) => false,
             Ok(Err(error)) => tolerate(CallError::Rejected(error.to_string())).map(|()| false)?,

@@ -41,8 +41,7 @@ const ACK_TIMEOUT_MS: u64 = 300;
 const ENDLESS_DELAY: Duration = Duration::from_millis(NEVER_MS);
 
 impl Clients {
-    /// Starts the clients. If the log is in format 3, they wait until it switches to the next format. The simulated
-    /// operator triggers that switch after `delay`.
+    /// Starts the clients. The simulated operator declares the queues after `delay`.
     pub(crate) fn start_queues(cluster: &Cluster, delay: Duration) -> Self {
         let clients = Self::without_tasks(cluster, 3);
         tokio::spawn(clients.publisher(0).run());
@@ -62,7 +61,7 @@ impl Program {
     pub(super) fn tolerate_queue_error<T>(&self, result: Result<T, WorkError>) -> Option<T> {
         self.clients.count_operation();
         match result {
-            Err(WorkError::Cancelled | WorkError::Refused(WorkRefusal::NeedsUpgrade, _)) => None,
+            Err(WorkError::Cancelled) => None,
             result => self.tolerate_fault_error(result),
         }
     }
@@ -110,7 +109,7 @@ impl Program {
     }
 
     fn has_priorities(&self) -> bool {
-        self.world().settings().has_priorities && self.oracle().log_format() >= 5
+        self.world().settings().has_priorities
     }
 
     /// Randomly decides whether the next job gets a priority. If so, returns the queue for that job.
@@ -241,10 +240,7 @@ impl Program {
 
     async fn do_job(&self, group: &Group, name: &str, job: &RecordDetails) {
         let (is_stuck, whim) = (self.report_queue_delivery(name, job), self.pick_job_behaviour());
-        let (receipt, can_defer) = (
-            job.receipt.as_deref().unwrap_or_default(),
-            self.oracle().log_format() >= 4,
-        );
+        let receipt = job.receipt.as_deref().unwrap_or_default();
         // Sometimes choose a delay so long that only the operator's `run` command ends it.
         let delay = if self.dice.permille(100) {
             ENDLESS_DELAY
@@ -253,11 +249,11 @@ impl Program {
         };
         sleep(Duration::from_millis(whim)).await;
         self.tolerate_queue_error(match whim {
-            _ if is_stuck && can_defer => group.defer(receipt, ENDLESS_DELAY, DeferScope::Job).await,
+            _ if is_stuck => group.defer(receipt, ENDLESS_DELAY, DeferScope::Job).await,
             _ if is_stuck => group.nack(receipt, Some(ENDLESS_DELAY), None).await,
-            68..72 if can_defer => group.defer(receipt, delay, DeferScope::Lane).await,
-            60..68 if can_defer => group.defer(receipt, delay, DeferScope::Job).await,
-            72..75 if can_defer => group.defer(receipt, delay, DeferScope::Group).await,
+            68..72 => group.defer(receipt, delay, DeferScope::Lane).await,
+            60..68 => group.defer(receipt, delay, DeferScope::Job).await,
+            72..75 => group.defer(receipt, delay, DeferScope::Group).await,
             75..85 => {
                 group
                     .nack(receipt, (whim < 80).then_some(delay), Some("not now"))
@@ -281,19 +277,9 @@ impl Program {
         let steering = this.clone();
         tokio::spawn(async move { steering.send_operator_commands().await });
         until(|| this.oracle().queue_end(CONVERTED_QUEUE) >= 5).await;
-        // Let the group skip the existing records only in log format 4 or later. In format 3, a group does not store
-        // its start offset.
-        let skips = this.oracle().log_format() >= 4;
-        this.create_audit(
-            CONVERTED_QUEUE,
-            if skips {
-                SubscribeStart::New
-            } else {
-                SubscribeStart::Beginning
-            },
-        )
-        .await;
-        _ = timeout(delay, until(|| this.oracle().log_format() >= 4)).await;
+        let start = this.dice.pick(&[SubscribeStart::New, SubscribeStart::Beginning]);
+        this.create_audit(CONVERTED_QUEUE, start).await;
+        sleep(delay).await;
         this.declare(DECLARED_QUEUE).await;
         this.create_audit(DECLARED_QUEUE, SubscribeStart::Beginning).await;
         let declares_first = this.dice.permille(300);
@@ -388,9 +374,7 @@ impl Program {
             if !self.oracle().has_queue_group(topic, name) {
                 continue;
             }
-            if self.oracle().log_format() < 4 {
-                self.tolerate_queue_error(group.redrive(Letters::All).await);
-            } else if !self.clients.is_winding_down() {
+            if !self.clients.is_winding_down() {
                 if self.world().settings().has_lanes && self.dice.permille(300) {
                     self.change_lanes(&group).await;
                 }
@@ -434,15 +418,8 @@ impl Program {
     }
 
     /// Resumes all paused lanes, so that every job can end.
-    ///
-    /// Before log format 5, also turns off the settings `lanes` and `max_running`, because a job that ran on a lost
-    /// node can count as running for ever. In later formats the settings stay on, to test that they block no job.
+    /// The settings `lanes` and `max_running` stay on, to test that they block no job.
     async fn unpause_lanes(&self, group: &Group) {
-        if self.oracle().log_format() < 5 {
-            let mut changes = GroupChanges::default();
-            (changes.lanes, changes.max_running) = (Some(0), Some(None));
-            self.tolerate_queue_error(group.set(&changes.into()).await);
-        }
         let lanes = self
             .tolerate_queue_error(group.lanes(None, 9).await)
             .unwrap_or_default()
@@ -515,9 +492,7 @@ impl Program {
                     .await;
             }
             19 if name == QUEUE_GROUP => self.declare(topic).await,
-            // Change the group's delivery order only from log format 5 on. In older formats, this would take running
-            // jobs away from their workers.
-            19 | 21 if name == AUDIT_GROUP && self.oracle().log_format() >= 5 => {
+            19 | 21 if name == AUDIT_GROUP => {
                 let mut changes = GroupChanges::default();
                 changes.order = Some(dice.pick(&[Order::Key, Order::None]));
                 self.tolerate_queue_error(group.set(&changes.into()).await);

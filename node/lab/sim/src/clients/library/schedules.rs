@@ -4,7 +4,6 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::sleep;
 use wiber_client::{QueueChanges, Schedule, ScheduleError};
-use wiber_protocol::job::JOBS_FORMAT;
 
 use super::Program;
 use crate::{
@@ -17,15 +16,8 @@ const NAMES: [&str; 2] = ["first", "second"];
 const QUEUE_SCHEDULE_NAME: &str = "shared";
 
 impl Program {
-    /// Sends schedule requests, but only once the log format supports schedules. Waiting for that lets the workers run
-    /// in older formats too. At the end, deletes the schedules so that the log stops growing.
+    /// Sends schedule requests. At the end, deletes the schedules so that the log stops growing.
     pub(super) async fn manage_schedules(self) {
-        while !self.oracle().has_format_for_schedules() {
-            if self.clients.is_winding_down() {
-                return;
-            }
-            sleep(Duration::from_millis(200)).await;
-        }
         self.clients.busy.fetch_add(1, Relaxed);
         while !self.clients.is_winding_down() {
             let name = self.dice.pick(&NAMES);
@@ -56,13 +48,8 @@ impl Program {
     pub(super) async fn manage_queue_schedules(self) {
         use ScheduleError::{NoSuchQueue, NoSuchSchedule, Unavailable, Unknown};
         self.clients.busy.fetch_add(1, Relaxed);
-        let mut has_begun = false;
         while !self.clients.is_winding_down() {
             sleep(self.dice.duration_between(20, 300)).await;
-            has_begun = self.oracle().log_format() >= JOBS_FORMAT;
-            if !has_begun {
-                continue;
-            }
             let queue = self.dice.pick(&SCHEDULED_QUEUES);
             match self.send_random_schedule_request(queue).await {
                 Err(NoSuchQueue) => {
@@ -78,7 +65,7 @@ impl Program {
                 Err(error) => self.fail(&error.to_string()),
             }
         }
-        for queue in SCHEDULED_QUEUES.into_iter().filter(|_| has_begun) {
+        for queue in SCHEDULED_QUEUES {
             let schedules = self.client.queue_schedules(queue);
             while let Err(Unknown(_) | Unavailable(_)) = schedules.delete(QUEUE_SCHEDULE_NAME).await {}
         }

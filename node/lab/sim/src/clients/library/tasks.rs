@@ -15,7 +15,6 @@ use wiber_client::{
     Publish, PublishError, QUEUE_GROUP, QueueChanges, RecordDetails, Refusal, TopicAction, WorkError,
     WorkerInfo,
 };
-use wiber_protocol::job::JOBS_FORMAT;
 
 use super::Program;
 use crate::{
@@ -65,10 +64,6 @@ impl Clients {
 }
 
 impl Program {
-    fn supports_job_records(&self) -> bool {
-        self.oracle().log_format() >= JOBS_FORMAT
-    }
-
     fn deletes_tasks(&self) -> bool {
         self.world().settings().tasks == Some(Tasks::WithDeletions)
     }
@@ -90,10 +85,10 @@ impl Program {
         if dice.permille(300) {
             job = job.delay(dice.duration_between(1, 800));
         }
-        if self.supports_job_records() && dice.permille(200) {
+        if dice.permille(200) {
             job = job.max_deliveries(1);
         }
-        if self.supports_job_records() && dice.permille(650) {
+        if dice.permille(650) {
             job = job.unique(dice.pick(&["a", "a", "b", "c"]));
             job = match dice.between(0, 4) {
                 0 => job,
@@ -134,10 +129,8 @@ impl Program {
     async fn serve_tasks(self) {
         loop {
             sleep(PAUSE).await;
-            let is_named = self.supports_job_records();
             let queue = self.client.queue(TASKS);
-            if is_named
-                && let Some(Some(job)) = self.tolerate_task_error(queue.next_crash().await)
+            if let Some(Some(job)) = self.tolerate_task_error(queue.next_crash().await)
                 && self.dice.permille(500)
             {
                 self.tolerate_task_error(queue.crash_reported(&job).await);
@@ -149,7 +142,7 @@ impl Program {
                     .pull(2, Duration::from_secs(1))
                     .await;
                 for job in self.tolerate_task_error(pulled).unwrap_or_default() {
-                    self.do_task(&job, is_named).await;
+                    self.do_task(&job).await;
                 }
                 continue;
             }
@@ -159,7 +152,7 @@ impl Program {
             let mut member = joined.expect("the names are valid");
             while let Some(event) = member.next_detailed().await {
                 if let Detailed::Record(job) = event
-                    && !self.do_task(&job, is_named).await
+                    && !self.do_task(&job).await
                 {
                     break;
                 }
@@ -168,7 +161,7 @@ impl Program {
     }
 
     /// Works on a job. Returns false if the worker crashes.
-    async fn do_task(&self, job: &RecordDetails, is_named: bool) -> bool {
+    async fn do_task(&self, job: &RecordDetails) -> bool {
         let (group, whim) = (self.client.group(TASKS, QUEUE_GROUP), self.pick_job_behaviour());
         let receipt = job.receipt.as_deref().unwrap_or_default();
         let delivery = receipt
@@ -194,7 +187,7 @@ impl Program {
             offset: job.offset,
             delivery: delivery.expect("a receipt ends with its delivery"),
             attempt: job.delivery.unwrap_or(0).into(),
-            worker: is_named.then(|| self.name.clone()),
+            worker: Some(self.name.clone()),
             outcome,
             text: text.clone(),
         });
@@ -246,10 +239,7 @@ impl Program {
         while !self.clients.is_winding_down() {
             sleep(self.dice.duration_between(20, 200)).await;
             let ids = self.oracle().newest_and_dead_tasks();
-            let Some(id) = ids
-                .get(self.dice.index(ids.len()))
-                .filter(|_| self.supports_job_records())
-            else {
+            let Some(id) = ids.get(self.dice.index(ids.len())) else {
                 continue;
             };
             let (job, verb) = (self.client.job(TASKS, id), self.dice.between(0, 100));
@@ -257,12 +247,7 @@ impl Program {
             match verb {
                 0..25 => _ = self.tolerate_task_error(job.retry().await),
                 25..35 => _ = self.tolerate_task_error(job.cancel().await),
-                35..45 => match job.kill().await {
-                    Err(WorkError::Refused(wiber_client::WorkRefusal::NeedsUpgrade, _)) => {
-                        _ = self.tolerate_task_error(job.cancel().await);
-                    }
-                    answered => _ = self.tolerate_task_error(answered),
-                },
+                35..45 => _ = self.tolerate_task_error(job.kill().await),
                 45..53 => self.watch(job, RequestKind::End),
                 53..55 => {
                     _ = self

@@ -30,8 +30,8 @@ const ACK_TIMEOUT_MS: u64 = 300;
 const KEYS: [&str; 12] = ["a", "a", "a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 
 impl Clients {
-    /// Starts the workers after `delay`. Their first request switches the log to format 3. A publisher, a reader and
-    /// some group members start at once, and use only the commands of earlier releases.
+    /// Starts the workers after `delay`. A publisher, a reader and some group members, which acknowledge by
+    /// offset, start at once.
     pub(crate) fn start_workers(cluster: &Cluster, delay: Duration) -> Self {
         let clients = Self::without_tasks(cluster, 2);
         tokio::spawn(clients.publisher(0).run());
@@ -98,8 +98,7 @@ impl Program {
         }
     }
 
-    /// Changes the group's backoff again and again, so that changes are in flight even while the log switches its
-    /// format.
+    /// Changes the group's backoff again and again, so that changes are always in flight.
     async fn change_settings(self) {
         while !self.clients.is_winding_down() {
             sleep(self.dice.duration_between(50, 600)).await;

@@ -1,4 +1,4 @@
-//! NATS clients that use the stream features added in log format 3. The checks for them are in `world/oracle/shop.rs`.
+//! NATS clients that use the further features of streams. The checks for them are in `world/oracle/shop.rs`.
 
 use serde_json::json;
 use tokio::time::sleep;

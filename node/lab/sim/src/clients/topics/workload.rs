@@ -49,7 +49,7 @@ impl Workload {
         ];
         if self.dice.permille(300) {
             // Give a setting to a topic that the other clients use. That exempts the topic from the cluster's
-            // retention, so it must now keep all its records, even those written in format 1.
+            // retention, so it must now keep all its records.
             let settings = vec![Setting::Description("kept for ever".to_owned())];
             requests.push(self.topic_change_request(TOPICS[2], TopicOp::Set(settings)));
         }
@@ -187,7 +187,7 @@ impl Workload {
 
     /// Returns a message of an atomic batch.
     fn batch_message(&mut self, with_next: bool) -> Record {
-        if self.world.oracle().log_format() < 4 || !self.dice.permille(150) {
+        if !self.dice.permille(150) {
             return self.message(with_next);
         }
         let mut record = self.delayed_message();

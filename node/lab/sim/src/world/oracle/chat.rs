@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use wiber_protocol::{
     chat::{
         calls::NewMessage,
-        conversation::{MARKERS_TOPIC, marked_side, people_of, side_of},
-        op::{ChatOp, ChatOutcome, HEADER_QUIET, PARTICIPANTS_FORMAT},
+        conversation::{people_of, side_of},
+        op::{ChatOp, ChatOutcome, HEADER_QUIET},
     },
     record::Record,
     rpc::PublishOutcome,
@@ -47,8 +47,6 @@ struct Sent {
     message: NewMessage,
     /// The calls that were not refused.
     calls: u64,
-    /// The calls that began in log format 6 while the message was not stored.
-    unguarded_calls: u64,
     offsets: Vec<u64>,
 }
 
@@ -57,8 +55,6 @@ struct Message {
     log_index: u64,
     side: usize,
     is_quiet: bool,
-    /// False in log format 6, where a person's own message is unread until their marker passes it.
-    is_in_row: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,18 +66,13 @@ struct Version {
     end: u64,
     /// The log index by which lists sort.
     listed: u64,
-    /// The markers in the rows, and those in the hidden topic.
+    /// The read markers.
     rows: [u64; 2],
-    hidden: [u64; 2],
 }
 
 impl Version {
     fn exists(&self) -> bool {
         self.end > self.deleted
-    }
-
-    fn read(&self, side: usize) -> u64 {
-        self.rows[side].max(self.hidden[side])
     }
 }
 
@@ -105,20 +96,19 @@ impl Talk {
 
     fn unread(&self, at: &Version, side: usize, read: u64) -> u64 {
         let later = self.between(read.max(at.trimmed), at.end);
-        later
-            .filter(|(_, of)| !(of.is_quiet || of.is_in_row && of.side == side))
-            .count() as u64
+        later.filter(|(_, of)| !(of.is_quiet || of.side == side)).count() as u64
     }
 
     fn advance(&mut self, side: usize, offset: u64) {
         let read = self.now.rows[side].max(offset.min(self.now.end));
         let own = (self.between(read, self.now.end))
-            .take_while(|(at, of)| *at > self.now.deleted && of.is_in_row && of.side == side);
+            .take_while(|(at, of)| *at > self.now.deleted && of.side == side);
         self.now.rows[side] = read + own.count() as u64;
     }
 
     fn store(&mut self, log_index: u64, record: &Record) -> Verdict {
-        let (id, offset, is_in_row) = (&record.id, self.now.end + 1, record.extras().chat_op.is_some());
+        let id = &record.id;
+        let offset = self.now.end + 1;
         let sent = self
             .sent
             .get_mut(id)
@@ -128,10 +118,9 @@ impl Talk {
             format!("{id} has changed")
         })?;
         require(sent.calls > 0, || format!("{id} is stored after its refusal"))?;
-        require(
-            is_in_row || sent.unguarded_calls > 0 || self.now.deleted > 0,
-            || format!("{id} moves no marker"),
-        )?;
+        require(record.extras().chat_op.is_some(), || {
+            format!("{id} moves no marker")
+        })?;
         let (side, seen) = (
             side(&new.topic, &new.person),
             new.seen.as_ref().map(|seen| seen.offset),
@@ -139,41 +128,23 @@ impl Talk {
         require(seen < Some(offset), || {
             format!("{id} has seen offsets that do not exist")
         })?;
-        // In log format 6, only the dedup window separates two calls that have both searched in vain.
-        let is_out_of_window = sent.unguarded_calls > 1 || sent.offsets.last() <= Some(&self.now.deleted);
-        require(
-            sent.offsets.is_empty() || seen.is_none() || !is_in_row && is_out_of_window,
-            || format!("{id} is stored twice, at {:?} and {offset}", sent.offsets),
-        )?;
+        require(sent.offsets.is_empty() || seen.is_none(), || {
+            format!("{id} is stored twice, at {:?} and {offset}", sent.offsets)
+        })?;
         sent.offsets.push(offset);
         self.messages.push(Message {
             id: id.clone(),
             log_index,
             side,
             is_quiet,
-            is_in_row,
         });
         self.now.end = offset;
         self.seen[side] = self.seen[side].max(seen.unwrap_or(offset));
         if !is_quiet {
             self.now.listed = log_index;
         }
-        if is_in_row {
-            self.advance(side, seen.unwrap_or(offset));
-        }
+        self.advance(side, seen.unwrap_or(offset));
         Ok(())
-    }
-
-    fn store_hidden(&mut self, side: usize, record: &Record) -> Verdict {
-        let body = String::from_utf8_lossy(&record.body);
-        let read = body
-            .split_once(' ')
-            .and_then(|(_, read)| read.parse().ok())
-            .unwrap_or(0);
-        let before = std::mem::replace(&mut self.now.hidden[side], read);
-        require(before < read, || {
-            format!("a hidden marker moves from {before} to {read}")
-        })
     }
 
     fn delete(&mut self) {
@@ -181,7 +152,6 @@ impl Talk {
             deleted: self.now.end,
             listed: self.messages.last().map_or(0, |last| last.log_index),
             rows: [0; 2],
-            hidden: [0; 2],
             ..self.now
         };
     }
@@ -194,12 +164,10 @@ impl Talk {
         })?;
         let Some(topic) = topic else { return Ok(()) };
         for (side, read) in topic.markers().into_iter().enumerate() {
-            let has_hidden = state.old_marker(name, side).is_some();
-            require(
-                read >= model.rows[side] && has_hidden == (model.hidden[side] > 0),
-                || format!("marker {side} is lost or has moved back to {read}"),
-            )?;
-            let mut unseen = self.between(self.seen[side], model.read(side));
+            require(read >= model.rows[side], || {
+                format!("marker {side} is lost or has moved back to {read}")
+            })?;
+            let mut unseen = self.between(self.seen[side], model.rows[side]);
             require(
                 read == model.rows[side] && unseen.all(|(_, of)| of.side == side),
                 || format!("marker {side} at {read} has passed an unseen message"),
@@ -256,21 +224,16 @@ impl Inner {
         record: &Record,
         outcome: PublishOutcome,
     ) -> bool {
-        let (extras, is_hidden) = (record.extras(), *record.topic == *MARKERS_TOPIC);
-        let marked = extras.key.as_deref().filter(|_| is_hidden).and_then(marked_side);
-        let name = marked.map_or(&*record.topic, |(name, _)| name);
+        let extras = record.extras();
+        let name = &*record.topic;
         if !CONVERSATIONS.contains(&name) {
-            return is_hidden;
+            return false;
         }
         let talk = self.chat.talk(name);
         match (outcome, extras.chat_op.as_deref()) {
             (PublishOutcome::Published { offset, .. }, _) => {
-                let verdict = if let Some((_, side)) = marked {
-                    talk.store_hidden(side, record)
-                } else {
-                    self.window.remember(name, &record.id, offset);
-                    talk.store(index, record)
-                };
+                self.window.remember(name, &record.id, offset);
+                let verdict = talk.store(index, record);
                 verdict.unwrap_or_else(|text| world.fail(format!("in {name} at entry {index}, {text}")));
             }
             (PublishOutcome::TopicChanged { .. } | PublishOutcome::Sweeping { .. }, _)
@@ -285,11 +248,6 @@ impl Inner {
             (PublishOutcome::Chat(ChatOutcome::Outdated), _) => world.count(Count::ChatOutdated),
             (_, Some(ChatOp::Read { person, offset, .. })) if talk.now.exists() => {
                 talk.advance(side(name, person), *offset);
-            }
-            (_, Some(&ChatOp::Adopt { side, .. })) => {
-                world.count(Count::ChatAdopted);
-                let read = std::mem::take(&mut talk.now.hidden[usize::from(side)]);
-                talk.advance(side.into(), read);
             }
             _ => {}
         }
@@ -306,10 +264,5 @@ impl Oracle {
     pub(crate) fn current_index(&self) -> Option<u64> {
         let log = &self.0.lock().log;
         log.is_current().then_some(log.applied)
-    }
-
-    pub(crate) fn has_markers_to_adopt(&self) -> bool {
-        self.log_format() >= PARTICIPANTS_FORMAT
-            && self.with_chat(|chat| chat.0.iter().any(|talk| talk.now.hidden != [0; 2]))
     }
 }

@@ -19,10 +19,6 @@ use wiber_protocol::{
 use super::{Inner, Oracle, topics::Topic};
 use crate::{count::Count, world::World};
 
-/// The size of a group's delivery window, in offsets. The window starts at the oldest record that is not done. Records
-/// after the window are not delivered yet.
-const DELIVERY_WINDOW: u64 = 1_024;
-
 /// The topic of a consumer group, and the group's name.
 type TopicAndGroup = (String, String);
 
@@ -66,7 +62,6 @@ struct Model {
     start: u64,
     /// The records from `start` on that were delivered or are done, by offset.
     records: BTreeMap<u64, Status>,
-    dead_letters: u64,
     account: engine::GroupTracking,
 }
 
@@ -141,7 +136,6 @@ impl GroupOracle {
                 settings,
                 start: next_offset.clamp(1, high_watermark + 1),
                 records: BTreeMap::new(),
-                dead_letters: 0,
                 account: engine::GroupTracking::default(),
             });
             return;
@@ -150,27 +144,6 @@ impl GroupOracle {
             return;
         };
         match &op.action {
-            GroupAction::Deliver { offsets } => {
-                let end = high_watermark.min(model.next_offset() + DELIVERY_WINDOW - 1);
-                if offsets.iter().any(|range| *range.end() > end) {
-                    return;
-                }
-                for offset in offsets.iter().flat_map(Clone::clone) {
-                    if model.is_done(offset) || stored.is_gap(offset) {
-                        continue;
-                    }
-                    let delivery = model.delivery_count(offset) + 1;
-                    model.records.insert(offset, Status::Out(delivery));
-                    let hand_out = HandOut {
-                        topic: topic.to_owned(),
-                        group: op.group.clone(),
-                        offset,
-                        delivery,
-                    };
-                    *self.counted.entry(hand_out).or_default() += 1;
-                }
-                model.advance(stored);
-            }
             GroupAction::Ack { offsets } => {
                 let last = model.records.keys().next_back().copied();
                 let last = last.unwrap_or(0).max(model.start - 1);
@@ -186,11 +159,6 @@ impl GroupOracle {
                     model.advance(stored);
                 }
             }
-            GroupAction::Skip { next_offset } => {
-                let end = (*next_offset).min(high_watermark + 1);
-                model.start = model.start.max(end);
-                model.advance(stored);
-            }
             GroupAction::Seek { next_offset } => {
                 model.start = (*next_offset).clamp(1, high_watermark + 1);
                 model.records.clear();
@@ -201,7 +169,10 @@ impl GroupOracle {
                 self.groups.remove(&name);
                 self.moved.push(name);
             }
-            GroupAction::Create { .. } | GroupAction::DeadLetter { .. } => {}
+            GroupAction::Create { .. }
+            | GroupAction::DeadLetter { .. }
+            | GroupAction::Deliver { .. }
+            | GroupAction::Skip { .. } => {}
         }
     }
 
@@ -245,10 +216,7 @@ impl Oracle {
         let inner = self.0.lock();
         let is_done = |((topic, _), model): (&TopicAndGroup, &Model)| {
             let stored = inner.log.model.current(topic);
-            (model.start..=stored.high_watermark).all(|offset| match inner.reference.log_format() {
-                3.. => !model.must_still_process(offset, stored),
-                _ => model.is_done(offset) || model.ignores(offset, stored),
-            })
+            (model.start..=stored.high_watermark).all(|offset| !model.must_still_process(offset, stored))
         };
         inner.book.groups.iter().all(is_done)
     }
@@ -267,49 +235,6 @@ impl Oracle {
 }
 
 impl Inner {
-    /// Applies a log record that changes a consumer group. Returns true for a valid dead letter, which the caller must
-    /// also store as a message.
-    pub(super) fn group_op(&mut self, world: &World, record: &Record, op: &GroupOp) -> bool {
-        let GroupAction::DeadLetter { topic, offset } = &op.action else {
-            let stored = self.log.model.current(&record.topic);
-            if let GroupAction::Skip { next_offset } = op.action
-                && let Some(model) = self.book.groups.get(&GroupOracle::name(&record.topic, &op.group))
-                && let Some(lost) = stored
-                    .offsets()
-                    .find(|offset| *offset < next_offset && !model.is_done(*offset))
-            {
-                world.fail(format!(
-                    "group {} skips offset {lost} of {}, which is not deleted",
-                    op.group, record.topic
-                ));
-            }
-            self.book.apply(&record.topic, op, stored);
-            return false;
-        };
-        let name = GroupOracle::name(topic, &op.group);
-        let Some(model) = self.book.groups.get_mut(&name) else {
-            return false;
-        };
-        if model.is_done(*offset) || model.delivery_count(*offset) < model.settings.max_deliveries {
-            return false;
-        }
-        let deliveries = model.settings.max_deliveries..=model.delivery_count(*offset);
-        model.finish(*offset);
-        model.advance(self.log.model.current(topic));
-        model.dead_letters += 1;
-        world.count(Count::DeadLetter);
-        let Some(original) = self.log.record(topic, *offset) else {
-            world.fail(format!(
-                "dead letter for offset {offset} of {topic}, which does not exist"
-            ));
-            return false;
-        };
-        if !is_dead_letter_of(record, original, &op.group, deliveries) {
-            world.fail(format!("{record:?} is not a valid dead letter for {original:?}"));
-        }
-        true
-    }
-
     /// Compares the consumer groups of the node `who` with those computed from the log. Does nothing if the node has
     /// applied more or fewer entries than the oracle.
     pub(super) fn compare_groups(&self, world: &World, who: &str, group: &Replica) {
@@ -322,39 +247,7 @@ impl Inner {
                 "{who} has other revoked connections than a node that never restarted"
             ));
         }
-        if state.log_format() >= 3 {
-            return self.compare_consumers(world, who, &state);
-        }
-        let mut found = 0;
-        for (topic, name, of_node) in state.groups.iter() {
-            found += 1;
-            world.count(Count::GroupState);
-            let Some(model) = self.book.groups.get(&GroupOracle::name(topic, name)) else {
-                return world.fail(format!(
-                    "{who} has a group {name} of {topic}, which does not exist in the log"
-                ));
-            };
-            let last = model.records.keys().next_back().copied().unwrap_or(0);
-            let next = model.next_offset();
-            let is_same = |offset: u64| {
-                of_node.is_done(offset) == model.is_done(offset)
-                    && of_node.deliveries(offset) == model.delivery_count(offset)
-            };
-            let differs = (next..=last).find(|offset| !is_same(*offset));
-            if of_node.next_offset() != next
-                || of_node.dead_letters() != model.dead_letters
-                || of_node.settings != model.settings
-                || differs.is_some()
-            {
-                return world.fail(format!(
-                    "{who} has group {name} of {topic} as {of_node:?}; by the log it is at offset {next}, {:?}",
-                    model.records.range(next..).collect::<Vec<_>>()
-                ));
-            }
-        }
-        if found != self.book.groups.len() {
-            world.fail(format!("{who} has {found} of {} groups", self.book.groups.len()));
-        }
+        self.compare_consumers(world, who, &state);
     }
 
     pub(super) fn check_deliveries(&mut self, world: &World) {

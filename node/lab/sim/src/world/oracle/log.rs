@@ -44,7 +44,6 @@ pub(super) struct CommittedLog {
     /// All records of each topic, including deleted records. A topic's list is cleared when its offsets restart at 1.
     topics: BTreeMap<String, Vec<Arc<Stored>>>,
     pub(super) model: Topics,
-    pub(super) is_format_2: bool,
     /// The highest applied index that the oracle has seen on any node.
     pub(super) applied: u64,
     /// The last entry that cleaning has copied or deleted.
@@ -289,16 +288,12 @@ impl Oracle {
             if let Err(violation) = check(&state) {
                 world.fail(format!("on {who} after entry {applied}, {violation}"));
             }
-            // Compare topics only in log format 2 or later. In format 1, a snapshot can omit records before the log
-            // entry that deletes them is applied. So a node that started from a snapshot would differ from the model.
-            if state.is_format_2() {
-                inner.compare_topics(world, who, &state, applied);
-                inner.chat.compare(world, who, &state, applied);
-                if world.settings().has_rooms {
-                    inner.rooms.compare(world, who, &state, applied);
-                }
-            } else if applied + 1 == inner.log.len() && !std::mem::replace(&mut cursor.has_compared_ids, true)
-            {
+            inner.compare_topics(world, who, &state, applied);
+            inner.chat.compare(world, who, &state, applied);
+            if world.settings().has_rooms {
+                inner.rooms.compare(world, who, &state, applied);
+            }
+            if applied + 1 == inner.log.len() && !std::mem::replace(&mut cursor.has_compared_ids, true) {
                 inner.window.compare(world, who, &state.ids.window);
             }
         }

@@ -39,8 +39,6 @@ pub(crate) struct Rooms {
     is_announcing: bool,
     /// Whether deletions need jobs, too.
     has_events: bool,
-    /// The first entry of log format 8. From then on, an erasure also finds what a topic had before it became a room.
-    surveys_from: Option<u64>,
     /// What the reference state has reported for the current entry.
     events: Vec<RoomEvent>,
 }
@@ -283,7 +281,6 @@ impl Default for Rooms {
             channels: CHANNELS.map(Channel::new),
             is_announcing: false,
             has_events: false,
-            surveys_from: None,
             events: Vec::new(),
         }
     }

@@ -16,7 +16,7 @@ use std::{
 use wiber_protocol::{
     record::Record,
     rpc::PublishOutcome,
-    schedule::{SCHEDULES_FORMAT, Schedule, ScheduleAction, ScheduleOutcome, Times},
+    schedule::{Schedule, ScheduleAction, ScheduleOutcome, Times},
 };
 use wiber_state::State;
 
@@ -191,10 +191,6 @@ pub(super) fn compare(world: &World, who: &str, state: &State, reference: &State
 }
 
 impl Oracle {
-    pub(crate) fn has_format_for_schedules(&self) -> bool {
-        self.0.lock().reference.log_format() >= SCHEDULES_FORMAT
-    }
-
     pub(crate) fn stored_runs(&self) -> u64 {
         self.0.lock().schedules.runs
     }

@@ -1,4 +1,4 @@
-//! Checks the stream features of log format 3 with a simulated shop. The oracle tracks independently what the reference
+//! Checks the further features of streams with a simulated shop. The oracle tracks independently what the reference
 //! state has stored.
 //!
 //! - No message is stored twice, however late its publisher repeats it, and a batch is stored whole.

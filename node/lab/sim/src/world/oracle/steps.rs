@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
-    job::{FLOWS_FORMAT, JobStatus, Steering},
+    job::{JobStatus, Steering},
     job_op::{JobOp, JobOutcome, NOTES_TOPIC, serial_at},
     record::Record,
     rpc::PublishOutcome,
@@ -63,7 +63,6 @@ pub(super) struct StepOracle {
     /// because the cluster continues unfinished work only when it applies a batch.
     batches: u64,
     clock_ms: u64,
-    format: u32,
     rules: BTreeMap<&'static str, QueueRules>,
     keep_per_key: BTreeMap<&'static str, Option<u64>>,
     /// When the simulation began to fill all disks.
@@ -175,8 +174,6 @@ struct Join {
     /// A retry of the parent job that was not aimed at this wait for child jobs, which had already ended. Cleared when
     /// the parent then fails because of this wait, which continues that retry.
     due_retry: Option<Retry>,
-    /// The log format in which this wait for child jobs began.
-    format: u32,
 }
 
 impl Job {
@@ -250,7 +247,8 @@ impl StepOracle {
         state: &State,
     ) {
         let Change::Records(batch) = change else { return };
-        (self.batches, self.clock_ms, self.format) = (self.batches + 1, state.clock_ms, state.log_format());
+        self.batches += 1;
+        self.clock_ms = state.clock_ms;
         let mut requests = batch.records.split_inclusive(|record| !record.extras().with_next);
         let checked = requests.try_for_each(|records| {
             let outcomes = outcomes.split_off(..records.len()).unwrap_or_default();
@@ -298,7 +296,7 @@ impl StepOracle {
         let Some(queue) = queue_of(&record.topic) else {
             return;
         };
-        let (extras, batch, format) = (record.extras(), self.batches, self.format);
+        let (extras, batch) = (record.extras(), self.batches);
         match outcome {
             PublishOutcome::Published { .. } if *record.topic != *queue => {
                 if let Some(GroupOp {
@@ -336,7 +334,7 @@ impl StepOracle {
                     world
                         .counters()
                         .add_many(Count::StepsRedriven, job.has_steps().into());
-                } else if format >= FLOWS_FORMAT {
+                } else {
                     job.retry.get_or_insert(Retry::InBackoff);
                 }
             }

@@ -12,9 +12,8 @@ mod programs;
 use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_protocol::{
-    config::Retention,
     group_op::{GroupAction, GroupOp},
-    job::{FLOWS_FORMAT, JOBS_FORMAT, JobFilter, JobRef, JobStatus, Steering},
+    job::{JobFilter, JobRef, JobStatus, Steering},
     job_op::{HEADER_KILL, JobOp, JobOutcome, Unique, serial_at},
     jobs::{JobState, QUEUE_GROUP},
     record::Record,
@@ -44,7 +43,6 @@ pub(super) struct Tasks {
 }
 
 #[derive(Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts about a job")]
 struct Job {
     id: String,
     /// The ids of its duplicates.
@@ -63,9 +61,7 @@ struct Job {
     is_purged: bool,
     /// The log index of an unfinished purge that must cancel the job, even if it runs or is delayed.
     called_off_at: Option<u64>,
-    /// Whether the job was stored before log format 5, so that its details may be incomplete.
-    is_older: bool,
-    /// Whether its details can be deleted while it still runs: by an erasure, or by a limit before log format 7.
+    /// Whether its details can be deleted while it still runs, by an erasure.
     may_lose_card_early: bool,
     /// From this log index on, the cluster may delete the details of the ended job.
     kept_until: Option<u64>,
@@ -175,11 +171,7 @@ impl Tasks {
                 _ => false,
             };
             job.may_lose_card_early |= matches!(change, Change::Upkeep(Upkeep::Erase));
-            // The cluster may forget an ended job from before log format 5, because all that remains of it is its entry
-            // in the results topic. That entry is missing if the job had no result, or if retention has deleted it.
-            let is_unrecorded = job.is_older
-                && (job.end() != Some(JobStatus::Done) || world.settings().retention != Retention::default());
-            if (may_go || is_crowded || is_unrecorded) && job.end() > Some(JobStatus::Dead) {
+            if (may_go || is_crowded) && job.end() > Some(JobStatus::Dead) {
                 job.kept_until.get_or_insert(self.index);
             }
         }
@@ -212,12 +204,12 @@ impl Tasks {
                 }
             }
             PublishOutcome::Published { offset, .. } => {
-                let job = self.store(world, record, state);
+                let job = self.store(world, record);
                 (job.offset, job.serial) = (Some(offset), Some(serial_at(offset)));
             }
-            PublishOutcome::Delayed if *record.topic == *TASKS => _ = self.store(world, record, state),
+            PublishOutcome::Delayed if *record.topic == *TASKS => _ = self.store(world, record),
             PublishOutcome::Job(JobOutcome::Delayed { serial }) => {
-                self.store(world, record, state).serial = Some(serial);
+                self.store(world, record).serial = Some(serial);
             }
             PublishOutcome::Job(JobOutcome::Kept { serial }) => self.check_duplicate(world, record, serial),
             PublishOutcome::Job(JobOutcome::Steered { count: 1.., .. })
@@ -251,14 +243,11 @@ impl Tasks {
                         world.fail(format!("this job outlives a purge, and is done: {job:?}"));
                     }
                 }
-                let is_older = job.is_older;
-                self.figures.count_answer(receipt, verdict, is_older, state);
+                self.figures.count_answer(receipt, verdict);
             }
             PublishOutcome::TopicChanged { .. } if self.changes.insert(record.id.clone()) => {
                 self.remove(extras.topic_op == Some(TopicAction::Delete));
-                if state.log_format() > FLOWS_FORMAT
-                    && record.headers.iter().any(|(name, _)| name == HEADER_PURGE_JOBS)
-                {
+                if record.headers.iter().any(|(name, _)| name == HEADER_PURGE_JOBS) {
                     for job in self.jobs.iter_mut().filter(|job| job.end().is_none()) {
                         (job.is_purged, job.called_off_at) = (true, Some(index));
                         job.kept_until.get_or_insert(index);
@@ -269,7 +258,7 @@ impl Tasks {
         }
     }
 
-    fn store(&mut self, world: &World, record: &Record, state: &State) -> &mut Job {
+    fn store(&mut self, world: &World, record: &Record) -> &mut Job {
         if self.ids.insert(record.id.clone(), self.jobs.len()).is_some() {
             world.fail(format!(
                 "the job {} is stored, although its id is taken",
@@ -280,8 +269,6 @@ impl Tasks {
             id: record.id.clone(),
             unique: record.extras().terms().and_then(|terms| terms.unique.clone()),
             ends: [(self.index, None)].into(),
-            is_older: state.log_format() < JOBS_FORMAT,
-            may_lose_card_early: state.log_format() <= FLOWS_FORMAT,
             ..Job::default()
         })
     }

@@ -72,8 +72,7 @@ impl Window {
         self.results.get(&topic_and_name(topic, id)).copied()
     }
 
-    /// Checks that a node refuses the expired ids. The node must have applied the same entries as the oracle, and its
-    /// log must be in format 1.
+    /// Checks that a node refuses the expired ids. The node must have applied the same entries as the oracle.
     pub(super) fn compare(&self, world: &World, who: &str, dedup: &DedupWindow) {
         for ((topic, producer), number) in &self.forgotten {
             let record = Record {

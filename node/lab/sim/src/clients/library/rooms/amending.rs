@@ -101,7 +101,6 @@ impl Action<'_> {
             Err(CallError::Declined(Declined::LostPosition | Declined::CannotTell)) => {
                 self.model(|of| of.check_cannot_tell(self.person, asked.seen.unwrap_or(u64::MAX)))
             }
-            Err(CallError::Declined(Declined::NeedsAmendments)) => Ok(()),
             Err(CallError::Declined(Declined::ForeignMessage))
                 if self.model(|of| of.edits_foreign_message(asked)) =>
             {
@@ -126,7 +125,6 @@ impl Action<'_> {
                 })?;
                 return Ok(Some(page));
             }
-            (Err(CallError::Declined(Declined::NeedsAmendments)), _) => {}
             (Err(error), _) => self.explain(error, Right::History, false)?,
         }
         Ok(None)

@@ -20,7 +20,7 @@ const FOUNDING_OF_LAST_ROOM: u64 = 200;
 impl Action<'_> {
     pub(super) async fn manage(&self) -> Verdict {
         let is_conversation = people_of(self.topic).is_some();
-        // Only its closed name protects the last room for a while, also across restarts and the switch of the format.
+        // Only its closed name protects the last room for a while, also across restarts.
         let may_rest = CHANNELS.last() == Some(&self.topic) && self.model(|of| of.is_deleted_room());
         if may_rest && self.app.program.dice.permille(950) {
             return Ok(());

@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 use wiber_client::{Client, RoomError, calls::CallError};
-use wiber_protocol::chat::calls::Declined;
 
 use super::{Application, DEADLINE};
 use crate::{
@@ -92,9 +91,7 @@ impl Application {
         );
         match result {
             Ok(Ok(_)) => Ok(true),
-            Ok(Err(RoomError::Unconfirmed(_) | RoomError::Declined(Declined::NeedsUpdates))) | Err(_) => {
-                Ok(false)
-            }
+            Ok(Err(RoomError::Unconfirmed(_))) | Err(_) => Ok(false),
             Ok(Err(RoomError::Rejected(text))) => tolerate(CallError::Rejected(text)).map(|()| false),
             Ok(Err(error)) => Err(format!("is refused: {error}")),
         }

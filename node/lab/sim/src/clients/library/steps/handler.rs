@@ -11,7 +11,6 @@ use wiber_client::{
     ChildQuery, DeferScope, Group, JobFailure, JobProgress, JobStep, JobValue, NewJob, Piece, Publish,
     QUEUE_GROUP, RecordDetails, Step, StepState, Stepped, WorkError, result_ttl_of,
 };
-use wiber_protocol::job::FLOWS_FORMAT;
 
 use crate::{clients::library::Program, count::Count, say, topic_names::FLOW_QUEUES, world::oracle::Report};
 
@@ -366,10 +365,8 @@ impl<'a> Run<'a> {
             delivery: self.delivery(),
             children,
         });
-        // With `--pairs`, a parent job always fails if one of its children has no result. Log formats before
-        // `FLOWS_FORMAT` are exempt, because there a retry of the parent cannot produce the missing results.
-        let insists = !self.program.world().settings().pairs.is_empty()
-            && self.program.oracle().log_format() >= FLOWS_FORMAT;
+        // With `--pairs`, a parent job always fails if one of its children has no result.
+        let insists = !self.program.world().settings().pairs.is_empty();
         match self.program.pick_job_behaviour() {
             // Sometimes fail the parent without saying that a child job is the cause. A retry must still make the
             // parent wait for these children again.

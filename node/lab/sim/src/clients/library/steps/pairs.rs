@@ -17,7 +17,7 @@ use wiber_client::{
     GroupChanges, GroupSetup, NewJob, OnDuplicate, OnExhausted, Order, QUEUE_GROUP, QueueChanges, Rate,
     TopicAction, WorkError, WorkRefusal,
 };
-use wiber_protocol::{job::FLOWS_FORMAT, settings::TopicPolicy};
+use wiber_protocol::settings::TopicPolicy;
 
 use super::{PAUSE, handler::ACK_TIMEOUT_MS, is_expected_error};
 use crate::{
@@ -292,7 +292,7 @@ impl FeaturePairRun {
 
     async fn limit_versions(&self) {
         let (program, mut policy) = (&self.program, TopicPolicy::DEFAULT);
-        if self.limits_versions() && program.oracle().log_format() >= FLOWS_FORMAT {
+        if self.limits_versions() {
             policy.keep_per_key = Some(program.dice.pick(&[1, 2, 3]));
             while !program
                 .change_flows(self.queue, TopicAction::Set(policy.chosen()))
@@ -304,10 +304,9 @@ impl FeaturePairRun {
     }
 
     /// Changes the queue's settings for `feature`. If the test also uses child jobs, sometimes turns `order: key` off
-    /// again afterwards. In log format 5, parent and child then wait for each other until the format is upgraded.
+    /// again afterwards.
     async fn configure(&self, feature: Feature) {
         let (program, mut changes) = (&self.program, GroupChanges::default());
-        let is_older = program.oracle().log_format() < FLOWS_FORMAT;
         match feature {
             Feature::Order => changes.order = Some(Order::Key),
             Feature::HeldKeys => {
@@ -324,10 +323,10 @@ impl FeaturePairRun {
         }
         self.change_group_settings(changes).await;
         let ends_order = match self.pair {
-            [Feature::Join, _] => feature.is_ordered() && is_older,
+            [Feature::Join, _] => false,
             [first, _] => feature == Feature::Join && first.is_ordered() && program.dice.permille(500),
         };
-        if ends_order && program.world().settings().reaches_newest_format() {
+        if ends_order {
             let mut changes = GroupChanges::default();
             (changes.order, changes.on_exhausted) = (Some(Order::None), Some(OnExhausted::DeadLetter));
             self.change_group_settings(changes).await;

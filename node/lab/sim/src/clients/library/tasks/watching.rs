@@ -23,12 +23,7 @@ impl Clients {
     /// Reads the details of every job.
     pub(crate) async fn read_tasks(&self) {
         let program = self.program("tread", 0);
-        for id in program
-            .oracle()
-            .task_ids()
-            .iter()
-            .filter(|_| program.supports_job_records())
-        {
+        for id in &program.oracle().task_ids() {
             program.read_task(id).await;
         }
     }
@@ -52,9 +47,6 @@ impl Program {
     /// Starts waiting for a job to end, through the library or directly at any node. The wait has no timeout, because a
     /// timeout would hide a missed notification.
     pub(super) fn watch(self: &Arc<Self>, job: JobHandle, asked: RequestKind) {
-        if !self.supports_job_records() {
-            return;
-        }
         self.clients.cluster.run_oracle_checks();
         let (this, tag) = (self.clone(), self.oracle().record_task_request(job.id(), asked));
         tokio::spawn(async move {

@@ -19,15 +19,13 @@ impl Talk {
         self.at(floor).exists() && self.at(floor).deleted == self.now.deleted
     }
 
-    pub(crate) fn begin_send(&mut self, message: &NewMessage, has_rows: bool) {
+    pub(crate) fn begin_send(&mut self, message: &NewMessage) {
         let sent = self.sent.entry(message.id.clone()).or_insert_with(|| Sent {
             message: message.clone(),
             calls: 0,
-            unguarded_calls: 0,
             offsets: Vec::new(),
         });
         sent.calls += 1;
-        sent.unguarded_calls += u64::from(!has_rows && sent.offsets.last() <= Some(&self.now.deleted));
     }
 
     pub(crate) fn check_stored(&self, id: &str, offset: Option<u64>) -> Verdict {
@@ -65,7 +63,7 @@ impl Talk {
         read: u64,
     ) -> Verdict {
         let (before, side) = (self.at(floor), side(topic, person));
-        let expected = before.read(side).max(asked.min(before.end))..=self.now.read(side);
+        let expected = before.rows[side].max(asked.min(before.end))..=self.now.rows[side];
         require(expected.contains(&read) || !self.exists_since(floor), || {
             format!("the marker is answered as {read}, but the log gives {expected:?}")
         })
@@ -95,7 +93,7 @@ impl Talk {
 
     /// A node reads the hidden markers, the counts and the last line one after the other.
     fn has_row(&self, floor: u64, side: usize, row: &Conversation) -> bool {
-        let has_marker = |side, read| self.since(floor).any(|at| at.read(side) == read);
+        let has_marker = |side, read| self.since(floor).any(|at| at.rows[side] == read);
         let shown = (row.last.as_ref()).map(|last| {
             (
                 last.offset,
@@ -162,7 +160,7 @@ impl Chat {
         for (_, side, talk) in self.talks_of(person) {
             let with_marker = |of: Version| {
                 talk.since(floor)
-                    .map(move |at| talk.unread(&at, side, of.read(side)))
+                    .map(move |at| talk.unread(&at, side, of.rows[side]))
             };
             let counts = talk.since(floor).flat_map(with_marker);
             least += counts.clone().min().unwrap_or(0);

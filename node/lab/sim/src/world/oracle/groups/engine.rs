@@ -1,4 +1,4 @@
-//! Checks the groups of log format 3. In this format, `apply` chooses the deliveries, so the log does not contain them.
+//! Checks the groups. `apply` chooses the deliveries, so the log does not contain them.
 //!
 //! To learn the deliveries, the oracle applies the log to a *reference*: a state that never restarts. Every node must
 //! agree with the reference. The oracle does not trust the reference either. It tracks separately which records are
@@ -292,7 +292,7 @@ impl Inner {
             (.., PublishOutcome::Work(WorkOutcome::Repeated)) => world.count(Count::FinishRepeated),
             (.., PublishOutcome::Work(WorkOutcome::Expired(_))) => world.count(Count::ReceiptExpired),
             (_, Some(op), PublishOutcome::GroupChanged | PublishOutcome::Published { .. }) => {
-                self.apply_older_format_op(world, first, op);
+                self.apply_group_op(world, first, op);
             }
             _ => {}
         }
@@ -361,8 +361,8 @@ impl Inner {
         }
     }
 
-    /// Applies an accepted group operation of an older log format to the model.
-    fn apply_older_format_op(&mut self, world: &World, record: &Record, op: &GroupOp) {
+    /// Applies an accepted [`GroupOp`] to the model.
+    fn apply_group_op(&mut self, world: &World, record: &Record, op: &GroupOp) {
         match &op.action {
             GroupAction::DeadLetter { topic, offset } => {
                 let (Some(model), Some(original)) = (

@@ -7,7 +7,7 @@ use wiber_protocol::{
     ids::LogId,
     record::{Batch, Record},
     rpc::PublishOutcome,
-    upkeep::Upkeep,
+    upkeep::{OLDEST_SERVED_FORMAT, Upkeep},
 };
 use wiber_state::Change;
 use wiber_storage::StoredEntry;
@@ -55,16 +55,15 @@ impl Inner {
     fn apply(&mut self, world: &World, who: &str, stored: &StoredEntry) -> Result<(), DecodeError> {
         let entry = Entry::decode(stored.bytes.clone())?;
         let mut change = Change::decode(&entry)?;
-        if matches!(change, Change::Upkeep(Upkeep::Format(4.., _))) && !self.reference.consumers.is_empty() {
-            world.count(Count::SwitchedWithConsumers);
-        }
-        if matches!(change, Change::Upkeep(Upkeep::Format(..)))
-            && self.reference.groups.iter().next().is_some()
-        {
-            world.count(Count::GroupsConverted);
-        }
-        if matches!(change, Change::Upkeep(Upkeep::Format(6.., _))) && self.reference.log_format() == 5 {
-            world.count(Count::SwitchedFromFormat5);
+        let is_content = !matches!(
+            change,
+            Change::Nothing | Change::Membership(_) | Change::Upkeep(Upkeep::Format(..))
+        );
+        if is_content && self.reference.log_format() < OLDEST_SERVED_FORMAT {
+            world.fail(format!(
+                "entry {} comes before the switch of the log format",
+                stored.index
+            ));
         }
         let mut applied = self
             .reference
@@ -89,16 +88,7 @@ impl Inner {
         self.rooms.begin_entry(std::mem::take(&mut applied.rooms));
         match change {
             Change::Records(batch) => self.apply_batch(world, entry.log_id, &batch, &applied.outcomes),
-            Change::Cut(cut) if !self.log.is_format_2 => {
-                self.window.advance(cut.clock_ms);
-                self.apply_retention_cut(world, who, stored.index, cut.last_index);
-            }
             Change::Upkeep(step) => match step {
-                Upkeep::Limits(_) | Upkeep::Format(..) => {
-                    if !std::mem::replace(&mut self.log.is_format_2, true) && self.log.cut.is_some() {
-                        world.count(Count::SwitchedAfterCut);
-                    }
-                }
                 Upkeep::Policy(policy) => self.check_retention_policy(world, who, policy),
                 Upkeep::Expire { last_index } => {
                     self.apply_retention_cut(world, who, stored.index, last_index);
@@ -114,14 +104,16 @@ impl Inner {
                     });
                     self.log.copied = self.log.copied.max(Some(chunk.last_index));
                 }
-                Upkeep::Seal
+                Upkeep::Limits(_)
+                | Upkeep::Format(..)
+                | Upkeep::Compact(_)
+                | Upkeep::Seal
                 | Upkeep::CancelErase
                 | Upkeep::FreeDone
                 | Upkeep::ForgetDeleted
                 | Upkeep::DeleteOrphans(_)
                 | Upkeep::MaxEndedJobs(_)
                 | Upkeep::Gap(_) => {}
-                Upkeep::Compact(_) => world.count(Count::TopicsCompacted),
                 Upkeep::Split(_) => world.count(Count::SpansSplit),
                 Upkeep::Erase => world.count(Count::Erase),
                 Upkeep::Cut { last_index } => {
@@ -131,22 +123,17 @@ impl Inner {
             },
             Change::Cut(_) | Change::Nothing | Change::Membership(_) => {}
         }
-        if self.reference.log_format() >= 3 {
-            self.audit(world, stored.index);
-            self.shop.audit(world, &self.reference);
-            self.chat.end_entry(stored.index, &self.reference);
-            self.rooms.end_entry(stored.index, &self.reference);
-        }
+        self.audit(world, stored.index);
+        self.shop.audit(world, &self.reference);
+        self.chat.end_entry(stored.index, &self.reference);
+        self.rooms.end_entry(stored.index, &self.reference);
         Ok(())
     }
 
     fn apply_batch(&mut self, world: &World, at: LogId, batch: &Batch, mut outcomes: &[PublishOutcome]) {
         self.window.advance(batch.clock_ms);
         let clock_ms = self.window.clock_ms;
-        if self.log.is_format_2
-            && self.log.model.expire(world, at.index, clock_ms)
-            && batch.records.is_empty()
-        {
+        if self.log.model.expire(world, at.index, clock_ms) && batch.records.is_empty() {
             world.count(Count::ExpiredWhileIdle);
         }
         for records in batch.records.split_inclusive(|record| !record.extras().with_next) {
@@ -175,9 +162,7 @@ impl Inner {
                 }
                 continue;
             }
-            if records[0].extras().work_op.is_some()
-                || (records[0].group_op.is_some() && self.reference.log_format() >= 3)
-            {
+            if records[0].extras().work_op.is_some() || records[0].group_op.is_some() {
                 self.work(world, at, records, own);
                 continue;
             }
@@ -187,7 +172,7 @@ impl Inner {
                 }
                 continue;
             }
-            if records[0].group_op.is_none() && self.requests.contains(&records[0].id) {
+            if self.requests.contains(&records[0].id) {
                 self.apply_request(world, at, records);
                 continue;
             }
@@ -208,12 +193,6 @@ impl Inner {
 
     /// Checks a committed record. Stores it in the oracle's log, unless it is a duplicate or the nodes must refuse it.
     fn apply_record(&mut self, world: &World, at: LogId, record: Record) {
-        if let Some(op) = &record.group_op {
-            if self.group_op(world, &record, op) {
-                self.log.store(at, self.window.clock_ms, record);
-            }
-            return;
-        }
         let text = String::from_utf8_lossy(&record.body);
         let key = key_of(&record.body);
         let Some(known) = self

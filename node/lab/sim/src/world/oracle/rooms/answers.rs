@@ -303,8 +303,7 @@ impl Rooms {
         self.channels.iter().try_for_each(|channel| {
             let is_gone =
                 |at: &Version| !at.seats.contains_key(person) || !at.is_room && at.blockers.is_empty();
-            let is_surveyed =
-                channel.at(floor).is_room && self.surveys_from.is_some_and(|first| first <= floor);
+            let is_surveyed = channel.at(floor).is_room;
             let mut earlier = channel.stored(&channel.now, 0, channel.at(floor).end);
             let kept = earlier.find(|(_, of)| {
                 with_messages && (of.is_in_room || is_surveyed) && of.sender.as_deref() == Some(person)

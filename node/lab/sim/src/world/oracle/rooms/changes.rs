@@ -297,9 +297,6 @@ impl Rooms {
     }
 
     pub(in crate::world::oracle) fn end_entry(&mut self, index: u64, reference: &State) {
-        if reference.log_format() >= wiber_protocol::upkeep::HISTORY_FORMAT {
-            self.surveys_from.get_or_insert(index);
-        }
         for channel in &mut self.channels {
             let name = channel.name;
             if reference.topics.existing(name).is_none() {

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use wiber_protocol::{
-    job::FLOWS_FORMAT,
     job_op::{JobOutcome, StepAction, StepOp, StepRefusal, serial_at},
     jobs::HEADER_RESULT_ERROR,
     record::Record,
@@ -70,7 +69,7 @@ impl StepOracle {
     pub(super) fn check_join_time(&self, parent: &Job, name: &str, state: &State) -> Result<(), String> {
         let is_late = || {
             let join = &self.joins[*parent.joins.get(name)?];
-            let is_plain = join.format >= FLOWS_FORMAT && join.former.is_empty() && !join.is_inherited;
+            let is_plain = join.former.is_empty() && !join.is_inherited;
             join.ends.as_ref().filter(|ends| is_plain && !ends.is_empty())?;
             let steps = state.steps(parent.queue, serial_at(parent.offset?));
             let (step, _) = steps.iter().find(|(step, _)| step.name == name)?;

@@ -2,7 +2,7 @@
 //! signal. Works out the answer that each request must get, and compares it with the actual one in the reference state.
 
 use wiber_protocol::{
-    job::{FLOWS_FORMAT, Stepped},
+    job::Stepped,
     job_op::{JobOutcome, Piece, SignalOp, StepAction, StepOp, StepRefusal, serial_at},
     record::Record,
     rpc::PublishOutcome,
@@ -136,8 +136,7 @@ impl StepOracle {
             ));
         }
         let serial = serial_at(op.receipt.offset);
-        let is_dropped = self.format >= FLOWS_FORMAT
-            && outcomes.contains(&PublishOutcome::Job(JobOutcome::Kept { serial }));
+        let is_dropped = outcomes.contains(&PublishOutcome::Job(JobOutcome::Kept { serial }));
         require(
             !is_dropped,
             "the next job of a step's own unique name is dropped",
@@ -191,7 +190,6 @@ impl StepOracle {
         let at = *self.jobs[parent].joins.entry(op.name.clone()).or_insert_with(|| {
             self.joins.push(Join {
                 parent,
-                format: self.format,
                 is_detached: piece.is_detached,
                 ..Join::default()
             });

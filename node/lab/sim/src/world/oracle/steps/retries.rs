@@ -2,7 +2,7 @@
 //! children, and the right children must be stored as new jobs.
 
 use wiber_protocol::{
-    job::{FLOWS_FORMAT, JobStatus, StepState},
+    job::{JobStatus, StepState},
     job_op::{HEADER_FAILED_JOIN, serial_at},
     jobs::HEADER_RESULT_ERROR,
     record::Record,
@@ -32,7 +32,7 @@ impl StepOracle {
         let job = &mut self.jobs[at];
         for (header, value) in &note.headers {
             job.lacks_result |= header == HEADER_RESULT_ERROR;
-            if header == HEADER_FAILED_JOIN && self.format >= FLOWS_FORMAT {
+            if header == HEADER_FAILED_JOIN {
                 job.blamed = job.joins.get(value).copied();
                 if let Some(join) = job.blamed.map(|place| &mut self.joins[place])
                     && let Some(retry) = join.due_retry.take_if(|_| join.ends.is_some())
@@ -77,7 +77,7 @@ impl StepOracle {
                     job,
                 )?;
                 world.counters().add_many(Count::RetryContinued, is_due.into());
-            } else if self.format >= FLOWS_FORMAT && join.ends.is_some() && !is_blamed {
+            } else if join.ends.is_some() && !is_blamed {
                 join.due_retry.get_or_insert(retry);
             }
             if let Some(ends) = join.ends.take_if(|_| step.state == StepState::Open) {

@@ -5,7 +5,7 @@
 //! of a job in the log. With `--pairs`, every start appears there, because workers get jobs only by pulling them.
 
 use wiber_protocol::{
-    job::{FLOWS_FORMAT, Stepped},
+    job::Stepped,
     job_op::{JobOp, JobOutcome, StepOp, serial_at},
     record::Record,
     rpc::PublishOutcome,
@@ -147,27 +147,24 @@ impl StepOracle {
     ) -> Result<(), String> {
         let at = (self.find(queue, serial_at(receipt.offset))).expect("only stored jobs have receipts");
         let is_open = self.is_surely_open(&self.jobs[at]);
-        let (job, rules, is_newer) = (
-            &mut self.jobs[at],
-            &self.rules[queue],
-            self.format >= FLOWS_FORMAT,
-        );
+        let job = &mut self.jobs[at];
+        let rules = &self.rules[queue];
         let Some(mut lease) = job.lease.filter(|lease| lease.delivery == receipt.delivery) else {
             return Ok(());
         };
         let is_running = job.is_running(self.clock_ms);
         let (is_renewed, count) = match outcome {
             PublishOutcome::Work(WorkOutcome::Expired(Expiry::Cancelled)) => {
-                (is_running && is_newer, Some(Count::CancelledExtended))
+                (is_running, Some(Count::CancelledExtended))
             }
             PublishOutcome::Work(WorkOutcome::Expired(_)) => {
-                let is_valid = is_newer && is_running && is_open;
+                let is_valid = is_running && is_open;
                 return require(!is_valid, "the receipt of a running job is refused", job);
             }
             _ if is_running => (true, None),
             // The lease has already expired. If the queue has ever been ordered by key, extending it is allowed to
             // fail, because an older job might have locked the key meanwhile.
-            _ => (is_newer && !rules.has_had_order, Some(Count::LateExtension)),
+            _ => (!rules.has_had_order, Some(Count::LateExtension)),
         };
         if extends && is_renewed {
             lease.until_ms = Some(self.clock_ms + rules.settings.ack_timeout_ms);
@@ -271,8 +268,7 @@ impl StepOracle {
     fn check_skipped(&self, job: &Job) -> Result<(), String> {
         let waits =
             |other: &Job| self.is_surely_open(other) && job.shares_name(other) && job.shares_key(other);
-        let is_trapped =
-            self.format >= FLOWS_FORMAT && self.is_parking_key(job) && self.jobs.iter().any(waits);
+        let is_trapped = self.is_parking_key(job) && self.jobs.iter().any(waits);
         require(
             !is_trapped,
             "a held key and a unique name wait for each other",

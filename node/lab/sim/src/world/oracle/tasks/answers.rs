@@ -238,12 +238,12 @@ impl Tasks {
         fault.or_else(|| {
             // Accept incomplete details in two cases:
             // - Only the job's result is left, because the results topic can keep it longer than the other details.
-            // - Before log format 7, a limit deleted a cancelled job's details while its handler still ran. When the
+            // - An erasure has deleted a cancelled job's details while its handler still ran. When the
             //   handler stopped, the job got new, empty details.
             let has_empty_card =
                 job.may_lose_card_early && end == Some(JobStatus::Cancelled) && record.attempts.is_empty();
             let is_remnant = (record.serial.is_none() || has_empty_card) && job.may_have_gone(request);
-            let has_attempts = request.asked == RequestKind::Record && !job.is_older && !is_remnant;
+            let has_attempts = request.asked == RequestKind::Record && !is_remnant;
             (has_attempts && !attempts_agree(job, request, record, earlier.collect(), &seen))
                 .then_some("its workers saw other attempts")
         })

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use wiber_protocol::{
-    job::{Bucket, JOBS_FORMAT},
+    job::Bucket,
     work_op::{Receipt, Verdict},
 };
 use wiber_state::State;
@@ -21,19 +21,10 @@ pub(super) struct Figures {
 
 impl Figures {
     /// Counts a worker's answer that the log has accepted.
-    ///
-    /// `is_older` marks a job from before log format 5. Its failures are not counted, because the attempt could have
-    /// begun before the queue kept statistics.
-    pub(super) fn count_answer(
-        &mut self,
-        receipt: Receipt,
-        verdict: &Verdict,
-        is_older: bool,
-        state: &State,
-    ) {
+    pub(super) fn count_answer(&mut self, receipt: Receipt, verdict: &Verdict) {
         match verdict {
-            Verdict::Ack if state.log_format() >= JOBS_FORMAT => _ = self.done.insert(receipt.offset),
-            Verdict::Nack { .. } | Verdict::Reject { .. } if !is_older => {
+            Verdict::Ack => _ = self.done.insert(receipt.offset),
+            Verdict::Nack { .. } | Verdict::Reject { .. } => {
                 _ = self.failed.insert(receipt.delivery);
             }
             _ => {}

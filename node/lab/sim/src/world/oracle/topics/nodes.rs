@@ -61,10 +61,6 @@ impl Inner {
 }
 
 impl Oracle {
-    pub fn is_format_2(&self) -> bool {
-        self.0.lock().log.is_format_2
-    }
-
     /// Returns the topics with records that must expire or be delivered before the simulation ends.
     pub fn topics_with_timers(&self) -> Vec<String> {
         self.0.lock().log.model.names(|topic| {

@@ -1,4 +1,4 @@
-//! Applies the requests that need log format 2 to the model, and computes the answers that their clients must get. A
+//! Applies the requests of the topic clients to the model, and computes the answers that their clients must get. A
 //! request is one record, or the records of an atomic batch.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -53,10 +53,6 @@ impl Oracle {
         }
     }
 
-    pub fn log_format(&self) -> u32 {
-        self.0.lock().reference.log_format()
-    }
-
     /// Records the answer of the node `who` to a request. The answer is checked when the oracle next reads the nodes'
     /// logs.
     pub fn record_answer(&self, who: &str, id: &str, lines: Vec<String>) {
@@ -106,9 +102,6 @@ impl Inner {
         let sent = &self.requests.asked[&first.id].records;
         if !sent.iter().map(content).eq(records.iter().map(content)) {
             return world.fail(format!("a client sent {sent:?}, but the log has {records:?}"));
-        }
-        if !self.log.is_format_2 && first.extras.is_some() {
-            return;
         }
         let answer = match &first.extras().topic_op {
             Some(op) => vec![self.change(world, at.index, first, op)],

@@ -104,10 +104,7 @@ impl FeaturePairRun {
     /// options if the cluster refuses them.
     async fn join(&self, run: &Run<'_>) -> Result<(), Exit> {
         let (program, ids) = (&self.program, [CHILD_JOB_ID, "sibling"]);
-        // In log format 5, turning on ordering by key can block a child job that has a key. So if the second feature
-        // under test turns it on, use children without a key.
-        let is_safe = program.world().settings().reaches_newest_format() || !self.pair[1].is_ordered();
-        if is_safe && run.read_steps(Some(PLAIN_JOIN)).await?.is_empty() {
+        if run.read_steps(Some(PLAIN_JOIN)).await?.is_empty() {
             let piece = Piece {
                 from: 0,
                 has_more: false,

@@ -42,7 +42,7 @@ pub(super) struct Jobs {
     checked: u64,
     deferred_until_ms: u64,
     lanes: Lanes,
-    /// The counts after each entry that changed them, by log index. Counting begins with log format 4.
+    /// The counts after each entry that changed them, by log index.
     counts: BTreeMap<u64, JobCounts>,
 }
 
@@ -63,7 +63,7 @@ struct Job {
     due_ms: u64,
     /// The number of the last delivery.
     receipt: u64,
-    /// When the job was acknowledged. Set only for the job of a queue in log format 5 or later.
+    /// When the job was acknowledged. Set only for the job of a queue.
     done_ms: Option<u64>,
     hold: Option<UnansweredDelivery>,
     /// The offset of the job's latest dead letter. If the dead job is run again, the dead letter takes the place of its
@@ -79,8 +79,7 @@ struct Job {
 struct UnansweredDelivery {
     token: u64,
     since_ms: u64,
-    /// Whether the worker has had the job for a whole timeout. Before log format 5, this is true if any of the worker's
-    /// jobs is overdue.
+    /// Whether the worker has had the job for a whole timeout.
     is_overdue: bool,
     /// Whether the group has had order by key ever since the delivery.
     is_in_order: bool,
@@ -147,15 +146,14 @@ impl Jobs {
         for job in self.all.values_mut() {
             job.is_new = false;
         }
-        let (now_ms, spares_neighbours) = (state.clock_ms, state.log_format() >= 5);
+        let now_ms = state.clock_ms;
         let holds: Vec<_> = self.all.values().filter_map(|job| job.hold).collect();
         let overdue = holds
             .iter()
             .filter(|hold| hold.since_ms + self.settings.ack_timeout_ms <= now_ms);
         for hold in self.all.values_mut().filter_map(|job| job.hold.as_mut()) {
-            let is_cause = |other: &UnansweredDelivery| {
-                other.token == hold.token && (other.since_ms == hold.since_ms || !spares_neighbours)
-            };
+            let is_cause =
+                |other: &UnansweredDelivery| other.token == hold.token && other.since_ms == hold.since_ms;
             hold.is_overdue = overdue.clone().any(is_cause);
         }
     }

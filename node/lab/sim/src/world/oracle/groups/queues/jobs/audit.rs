@@ -13,7 +13,7 @@ impl Jobs {
     /// than purges.
     ///
     /// The consumer group is allowed to notice a deletion late in two cases. After a deletion by the cluster's
-    /// retention (`is_cut`), it notices in a later entry. Before log format 4, it notices when the job is due.
+    /// retention (`is_cut`), it notices in a later entry.
     pub(in super::super) fn follow_deletions(
         &mut self,
         step: CheckedEntry<'_>,
@@ -86,16 +86,8 @@ impl Jobs {
             self.fail(step.world, *offset, fault);
         }
         self.queue_retries();
-        if step.state.log_format() >= 4 {
-            self.check_counts(step, group);
-            self.check_lanes(step, group, records);
-        } else {
-            let ended = self
-                .all
-                .values_mut()
-                .filter(|job| !job.is_open() && job.states != [Dead]);
-            ended.for_each(|job| job.states = &[]);
-        }
+        self.check_counts(step, group);
+        self.check_lanes(step, group, records);
     }
 
     /// Allows a retrying job to be in the state `Waiting` if another job might be blocking its key. With `order: key`,

@@ -200,15 +200,7 @@ impl Jobs {
             .consumers
             .next_wake_ms()
             .is_none_or(|wake_ms| wake_ms > now_ms);
-        // Tolerate a known bug: in a group with a limit but no lanes, a deleted job can hold up the jobs after it. A
-        // released version has this bug, so log format 4 must keep it.
-        let follows_deleted = |(first, _): (&u64, &Job)| *first > 1 && records.may_be_deleted(first - 1);
-        let is_stuck_as_released = state.log_format() == 4
-            && settings.lanes == 0
-            && (settings.max_running.is_some() || settings.rate.is_some())
-            && waiting.clone().next().is_some_and(follows_deleted);
         let is_halted = !is_at_rest
-            || is_stuck_as_released
             || group.has_isolated()
             || settings.paused
             || now_ms < self.deferred_until_ms

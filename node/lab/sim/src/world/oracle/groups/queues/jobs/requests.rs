@@ -135,7 +135,7 @@ impl Jobs {
             Verdict::Unsent => return job.release(true),
             Verdict::Ack => {
                 job.end(&[Done]);
-                job.done_ms = (self.key.is_queue() && step.state.log_format() >= 5).then_some(now_ms);
+                job.done_ms = self.key.is_queue().then_some(now_ms);
             }
             Verdict::Nack { delay_ms, .. } => job.due_ms = now_ms + delay_ms.unwrap_or(0),
             Verdict::Reject { .. } => {

@@ -1,11 +1,11 @@
-//! Serves job results to older client libraries, which look in the topic `results.<queue>`, with the job's id as the
-//! key. A result in that form is called *released*.
+//! Serves a job's result to programs that look in the topic `results.<queue>`, with the job's id as the key. A result in
+//! that form is called *released*.
 //!
-//! The result is really in that topic only if an older library published the job. A job from `ENQUEUE` stores its
+//! The result is really in that topic only if the job was published as a plain message. A job from `ENQUEUE` stores its
 //! result in a hidden topic, so that `results.<queue>` does not gain a key for every job. When a client asks for such a
 //! result, the node builds the expected record on the fly.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use wiber_protocol::{
@@ -22,11 +22,8 @@ use crate::{applied::job_signals::Listener, read::fetch::FetchError, replica::Re
 /// If a handler returns nothing, its result has the content type `JSON_CONTENT_TYPE` and the body `EMPTY_RESULT_BODY`.
 pub(crate) const JSON_CONTENT_TYPE: &str = "application/json";
 pub(crate) const EMPTY_RESULT_BODY: &[u8] = b"null";
-/// The minimum time between two warnings about readers that miss results.
-const WARNING_INTERVAL_MS: u64 = 600_000;
 
-/// The job that a result belongs to. Needed to write the result to `results.<queue>`, where older client libraries read
-/// it.
+/// The job that a result belongs to. Needed to write the result to `results.<queue>`.
 pub(crate) struct ResultOwner {
     pub id: String,
     pub offset: u64,
@@ -57,8 +54,7 @@ fn newest_job_with_id(state: &State, queue: &str, id: &str) -> Option<JobView> {
     )
 }
 
-/// Returns the job `id` if it is done but its result is not in the topic `results.<queue>`. Older client libraries look
-/// for results only there.
+/// Returns the job `id` if it is done but its result is not in the topic `results.<queue>`.
 fn job_lacking_result_record(state: &State, queue: &str, id: &str) -> Option<JobView> {
     let view = newest_job_with_id(state, queue, id)?;
     let (begin_ms, end_ms) = view.lifetime_ms?;
@@ -74,23 +70,6 @@ fn job_lacking_result_record(state: &State, queue: &str, id: &str) -> Option<Job
 }
 
 impl Replica {
-    /// If `topic` is `results.<queue>`, logs a warning: a client that reads the whole topic does not see all results.
-    /// The node logs it because an older client library cannot report the problem.
-    pub(crate) fn warn_of_missed_results(&self, topic: &str) {
-        let Some(queue) = topic.strip_prefix(RESULTS_PREFIX) else {
-            return;
-        };
-        let (state, quiet_until_ms) = (self.state.read(), &self.next_results_warning_ms);
-        if state.jobs.has_queue(queue) && state.clock_ms >= quiet_until_ms.load(Ordering::Relaxed) {
-            quiet_until_ms.store(state.clock_ms + WARNING_INTERVAL_MS, Ordering::Relaxed);
-            tracing::warn!(
-                target: "node",
-                "a client reads all of {topic}, which lacks the results of jobs from libraries since 0.3.0: await each \
-                 result by its job's id, or let the handler publish it to a topic of your own"
-            );
-        }
-    }
-
     /// Builds a stand-in record from the job `id`, for a read of `results.<queue>` that finds no record of the job's
     /// result. The stand-in gets the topic's next offset.
     pub(crate) async fn result_as_record(

@@ -1,10 +1,10 @@
-//! After the switch to log format 7, the leader moves the read markers from their hidden topic into the participants'
+//! After the switch from log format 6, the leader moves the read markers from their hidden topic into the participants'
 //! rows. `apply` cannot do that alone, because a marker's value is only in the log.
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::timeout;
-use wiber_protocol::chat::{conversation::MARKERS_TOPIC, op::PARTICIPANTS_FORMAT};
+use wiber_protocol::chat::conversation::MARKERS_TOPIC;
 use wiber_state::{Query, Start, mutant};
 
 use crate::{
@@ -22,20 +22,14 @@ const MARKERS_PER_ENTRY: u64 = 512;
 
 /// Returns when all markers have moved.
 pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
-    loop {
-        replica.await_period(PERIOD).await;
-        while replica.log_format.current() >= PARTICIPANTS_FORMAT {
-            if !replica.has_old_markers() {
-                return;
-            }
-            match move_some(&replica, &stamper).await {
-                Ok(true) => {}
-                Ok(false) => break,
-                Err(error) => {
-                    tracing::warn!(target: "storage", "cannot convert the read markers, next attempt in a second: {error}");
-                    break;
-                }
-            }
+    // A node that still copies records from the leader may not have the markers yet.
+    while replica.has_old_markers() || !replica.state.read().has_all_records() {
+        let has_moved = move_some(&replica, &stamper).await.unwrap_or_else(|error| {
+            tracing::warn!(target: "storage", "cannot convert the read markers, next attempt in a second: {error}");
+            false
+        });
+        if !has_moved {
+            replica.await_period(PERIOD).await;
         }
     }
 }
