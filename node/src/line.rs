@@ -12,7 +12,6 @@ mod strangers;
 mod subscription;
 #[cfg(test)]
 mod tests;
-mod verbs;
 
 use std::{sync::Arc, time::Duration};
 

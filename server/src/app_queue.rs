@@ -74,7 +74,9 @@ impl AppQueueOptions {
                 }
                 let now = match &failure {
                     None => AppQueueState::Begun,
-                    Some(CallError::Rejected(line)) if denial::is_any(line) => AppQueueState::Denied,
+                    Some(CallError::Rejected(failure)) if denial::is_any(&failure.line) => {
+                        AppQueueState::Denied
+                    }
                     Some(_) => AppQueueState::Starting,
                 };
                 state.send_if_modified(|state| {

@@ -135,10 +135,6 @@ impl Faults {
         let spec = self.supervisor.spec(index);
         match &node.status {
             Some(status) if status.faults.is_some() => admin::heal(&spec).await,
-            // A node of an older version supports only clock faults.
-            Some(status) if status.clock.injected.is_some() => {
-                self.set(&Fault::new(FaultKind::Clock, &node.id, None, 0)).await
-            }
             Some(_) => Ok(()),
             // The node was already frozen when this gateway started, so it has sent no status. The gateway therefore
             // cannot tell whether the node accepts faults. Try to heal it anyway. A refusal means that the node has no

@@ -93,11 +93,7 @@ fn read_answer(id: &str, status: StatusCode, body: &[u8]) -> Result<MembersRepor
         });
     }
     let Ok(Refusal { detail }) = serde_json::from_slice(body) else {
-        return Err(ServiceError::Unavailable(if status == StatusCode::NOT_FOUND {
-            format!("{id} runs an older version, which cannot change the members. Update the nodes first.")
-        } else {
-            format!("{id} answered {status}.")
-        }));
+        return Err(ServiceError::Unavailable(format!("{id} answered {status}.")));
     };
     Err(match status {
         StatusCode::NOT_FOUND => ServiceError::UnknownNode(detail),
@@ -126,7 +122,7 @@ mod tests {
         assert!(
             answer(StatusCode::NOT_FOUND, "")
                 .detail()
-                .contains("older version")
+                .contains("answered 404")
         );
         let report = br#"{"leader":"n1","membership_index":12,"members":[],"change":null}"#;
         assert_eq!(

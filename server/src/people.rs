@@ -24,9 +24,8 @@ use wiber_client::{Client, Relay, RelayEvent, calls::CallError, witness::Witness
 use wiber_feeds::{NewsEvent, NewsPage, follow_news};
 use wiber_protocol::{
     chat::{
-        calls::{Call, Reply},
+        calls::{Request, Response, UnreadQuery},
         people::Removal,
-        requests::UnreadQuery,
         rooms::{ParticipantPage, RoomChange, RoomEvent},
     },
     denial,
@@ -224,8 +223,8 @@ impl People {
         {
             return Err(NotAdmitted::Unavailable);
         }
-        let call = Call::Removal(user.to_owned());
-        let removal = Box::pin(self.shared.client.call(call, until, &mut 0, Reply::removal))
+        let call = Request::Removal(user.to_owned());
+        let removal = Box::pin(self.shared.client.call(call, until, &mut 0, Response::removal))
             .await
             .map_err(|error| {
                 tracing::debug!("cannot check whether a user was removed: {error}");
@@ -260,7 +259,7 @@ impl People {
     /// Returns why the gateway gets no news, and so admits nobody.
     pub(crate) fn outage(&self) -> Option<UserOutage> {
         match &*self.shared.failure.lock() {
-            Some(CallError::Rejected(reason)) if denial::is_any(reason) => Some(UserOutage::Rights),
+            Some(CallError::Rejected(failure)) if denial::is_any(&failure.line) => Some(UserOutage::Rights),
             failure => (failure.is_some() || self.is_stale()).then_some(UserOutage::Unavailable),
         }
     }

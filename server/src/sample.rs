@@ -90,6 +90,6 @@ fn is_sample_topic(topic: &TopicDetails) -> bool {
 
 /// Needs no majority.
 async fn sample_topic_exists(client: &Client, name: &str) -> anyhow::Result<bool> {
-    let listed = client.topics_page_detailed(Some(name), None, 1).await?;
+    let listed = client.topics_page(Some(name), None, 1).await?;
     Ok(listed.first().is_some_and(is_sample_topic))
 }

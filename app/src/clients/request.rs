@@ -45,7 +45,6 @@ pub(super) fn request_form() -> AnyView {
                     Some(body),
                 )
                 .await?
-                .line
                 .text
             };
             reply.try_set(answer);

@@ -191,7 +191,7 @@ fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
                 .topics
                 .iter()
                 .find(|of| of.topic == group.all.topic.get())?;
-            Some(describe_settings(&topic.policy.as_ref()?.chosen(), |name| {
+            Some(describe_settings(&topic.settings.as_ref()?.chosen(), |name| {
                 name.starts_with("max_")
             }))
         });

@@ -10,7 +10,7 @@ use wiber_api::{
     words::{count_with_noun, group_digits, join_with_and},
 };
 use wiber_protocol::{
-    settings::{Retention, TopicPolicy},
+    settings::{Retention, TopicSettings},
     topic_op::Discard,
 };
 
@@ -28,7 +28,7 @@ use crate::{
 pub(super) use self::confirm::dialog;
 
 pub(super) fn overview(topic: Topic) -> AnyView {
-    let settings = memo(move || topic.details.get()?.policy);
+    let settings = memo(move || topic.details.get()?.settings);
     let retention = memo(move || topic.details.get()?.retention);
     let is_missing = derived(move || topic.details.read().is_none());
     let facts = move || {
@@ -89,7 +89,10 @@ fn section(title: &'static str, hidden: Signal<bool>, content: AnyView) -> AnyVi
     .into_any()
 }
 
-fn describe_settings(settings: Option<TopicPolicy>, retention: Option<&str>) -> Vec<(&'static str, String)> {
+fn describe_settings(
+    settings: Option<TopicSettings>,
+    retention: Option<&str>,
+) -> Vec<(&'static str, String)> {
     let Some(settings) = settings else {
         return vec![(
             "keep",

@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn done_jobs_can_be_kept_for_no_time_but_not_by_a_word_for_no_limit() {
-        let mut fields = wiber_protocol::settings::TopicPolicy::FIELDS.iter();
+        let mut fields = wiber_protocol::settings::TopicSettings::FIELDS.iter();
         let setting = fields.find(|field| field.name == "keep_done_ms").unwrap();
         for text in ["0", "0 s", &format_setting(setting, &0.into())] {
             assert_eq!(parse_setting(setting, text), Ok(0.into()), "{text}");

@@ -98,20 +98,20 @@ pub(crate) fn run(options: &GroupsOptions) -> anyhow::Result<()> {
 }
 
 async fn show(options: &GroupsOptions, client: &Client) -> anyhow::Result<()> {
-    let groups = client.groups_detailed(options.pattern.as_deref()).await?;
+    let groups = client.groups(options.pattern.as_deref()).await?;
     GROUPS.warn_of_list(options.pattern.as_deref());
     GROUPS.print(&groups, options.json)
 }
 
 #[cfg(test)]
 mod tests {
-    use wiber_client::{GroupLine, JobCounts};
+    use wiber_client::{GroupDetails, JobCounts};
 
     use super::*;
     use crate::grid::Style;
 
-    fn group() -> GroupLine {
-        GroupLine {
+    fn group() -> GroupDetails {
+        GroupDetails {
             topic: "orders".to_owned(),
             group: "billing".to_owned(),
             next_offset: 18,
@@ -122,12 +122,13 @@ mod tests {
             ack_timeout_ms: 30_000,
             max_deliveries: 5,
             members: Some(3),
+            ..GroupDetails::default()
         }
     }
 
     #[test]
     fn groups_are_printed_as_a_table_with_a_dash_for_unknown_members() {
-        let seen_by_a_follower = GroupLine {
+        let seen_by_a_follower = GroupDetails {
             members: None,
             ..group()
         };

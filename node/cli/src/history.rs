@@ -140,7 +140,7 @@ async fn show(options: &HistoryOptions, format: &Format, nodes: Vec<NodeSpec>) -
     }
     let mut pages = client.read_all(read);
     let mut is_first = true;
-    while let Some(mut records) = pages.next_page_detailed().await? {
+    while let Some(mut records) = pages.next_page().await? {
         // Drop the records at or after `--before`. The read can include them if older records were deleted in the
         // meantime.
         records.retain(|record| options.before.is_none_or(|before| record.offset < before));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use wiber_client::RecordLine;
+use wiber_client::RecordDetails;
 use wiber_protocol::config::NodeSpec;
 
 use crate::{
@@ -45,11 +45,11 @@ pub(crate) fn run(options: &RequestOptions) -> anyhow::Result<()> {
     );
     let reply = runtime::block_on(send_request(options, nodes))?;
     let mut text = Vec::new();
-    format.write(&reply.into(), &mut text)?;
+    format.write(&reply, &mut text)?;
     print_bytes(&text).map(drop)
 }
 
-async fn send_request(options: &RequestOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<RecordLine> {
+async fn send_request(options: &RequestOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<RecordDetails> {
     let client = topic::client(topic::leader_first(nodes).await);
     let body = options.message.join(" ");
     Ok(client.request(&options.topic, body, options.timeout).await?)

@@ -6,8 +6,10 @@ use serde_json::json;
 use wiber_client::{
     Client, Consistency, DirectMessage, GrantChange, History, ListedRoom, Participant, RightSet,
 };
-use wiber_protocol::chat::labels::Json;
-use wiber_protocol::chat::rooms::{MAX_PAGE, check_room};
+use wiber_protocol::chat::{
+    labels::Json,
+    rooms::{MAX_PAGE, check_room},
+};
 
 use crate::{
     chats::{optional_json, parse_json, print_change},

@@ -6,8 +6,10 @@ use serde_json::json;
 use wiber_client::{
     Client, Overlap, QueueSchedules, RunOutcome, Schedule, ScheduleDetails, ScheduleError, ScheduleRun, Times,
 };
-use wiber_protocol::job::JobStatus;
-use wiber_protocol::line::{LineError, check_headers, check_listed_schedule_name, check_name};
+use wiber_protocol::{
+    job::JobStatus,
+    line::{LineError, check_headers, check_listed_schedule_name, check_name},
+};
 
 use crate::{
     exit::usage_error,

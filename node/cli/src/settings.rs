@@ -7,7 +7,7 @@ use clap::{
 };
 use wiber_protocol::{
     quantity,
-    settings::{Field, GroupPolicy, Kind, LanePolicy, TopicPolicy, Unit, Value, Values},
+    settings::{Field, GroupPolicy, Kind, LanePolicy, TopicSettings, Unit, Value, Values},
 };
 
 use crate::{units, when};
@@ -24,7 +24,7 @@ pub(crate) type LaneValues = NamedSettings<2>;
 pub(crate) struct NamedSettings<const TABLE: usize>(pub(crate) Values);
 
 impl<const TABLE: usize> NamedSettings<TABLE> {
-    const FIELDS: &[Field] = [GroupPolicy::FIELDS, TopicPolicy::FIELDS, LanePolicy::FIELDS][TABLE];
+    const FIELDS: &[Field] = [GroupPolicy::FIELDS, TopicSettings::FIELDS, LanePolicy::FIELDS][TABLE];
 }
 
 impl<const TABLE: usize> Args for NamedSettings<TABLE> {

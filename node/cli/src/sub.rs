@@ -267,7 +267,7 @@ impl Output {
             Detailed::Other(event) => event,
         };
         match event {
-            SubscriptionEvent::Record(record) => return self.records.add_record(&(*record).into()),
+            SubscriptionEvent::Record(record) => return self.records.add_record(&record),
             SubscriptionEvent::Connected { node, next_offset } => {
                 self.connection.connected(&format!(
                     "connected to {node}, continuing at offset {next_offset}"

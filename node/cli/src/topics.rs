@@ -87,25 +87,26 @@ async fn list(options: &TopicsOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<(
 
 #[cfg(test)]
 mod tests {
-    use wiber_client::TopicLine;
+    use wiber_client::TopicDetails;
 
     use super::*;
     use crate::grid::Style;
 
-    fn topic(name: &str) -> TopicLine {
-        TopicLine {
+    fn topic(name: &str) -> TopicDetails {
+        TopicDetails {
             topic: name.to_owned(),
             high_watermark: 10_000,
             log_start_offset: 1,
             bytes: 98_894,
             records_per_s: 12.34,
             bytes_per_s: 120.7,
+            ..TopicDetails::default()
         }
     }
 
     #[test]
     fn topics_are_printed_as_a_table() {
-        let small = TopicLine {
+        let small = TopicDetails {
             bytes: 5,
             records_per_s: 0.0,
             bytes_per_s: 0.0,

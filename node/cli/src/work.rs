@@ -264,7 +264,7 @@ async fn run_job(
                     .key
                     .into_iter()
                     .fold(Publish::new(topic, stdout.clone()), Publish::key)
-                    .traced(|name| job.line.headers.get(name).cloned());
+                    .traced(|name| job.headers.get(name).cloned());
                 if ends_key { result.end_key() } else { result }
             });
             Ok(JobResults::from(Vec::from_iter(result)).value(stdout))

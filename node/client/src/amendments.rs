@@ -1,15 +1,14 @@
 //! Edits and reactions, and pages of messages that show them.
 
 use wiber_protocol::chat::{
+    calls::{Amendment, MessagesQuery, Request, Response, Stored},
     message::MessagePage,
-    requests::{Amendment, MessagesQuery, Request, Response, Stored},
 };
 
 use crate::{Client, RoomError};
 
 impl Client {
-    /// Edits a message, or adds or takes back a reaction. An empty [`Amendment::id`] is replaced by a new one. Needs log
-    /// format 8.
+    /// Edits a message, or adds or takes back a reaction. An empty [`Amendment::id`] is replaced by a new one.
     ///
     /// ```no_run
     /// # async fn example(client: wiber_client::Client) -> Result<(), wiber_client::RoomError> {

@@ -18,10 +18,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 use wiber_protocol::{
-    chat::{
-        calls::{ACCEPTED, REQUEST, take_frame},
-        requests::{Answered, Cause, Request, Response},
-    },
+    chat::calls::{ACCEPTED, Answer, Cause, REQUEST, Request, Response, take_frame},
     config::NodeSpec,
     line::MAX_ANSWER_LINE_BYTES,
     revocation::{ConnectionName, REVOKED_REASON},
@@ -43,7 +40,7 @@ const MAX_GREETING_BYTES: usize = 1 << 10;
 /// A leader that was not reached is tried again after this time.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-type Outcome = Result<(Answered, Option<ClusterId>), Failure>;
+type Outcome = Result<(Answer, Option<ClusterId>), Failure>;
 type Queued = (Arc<Attempt>, oneshot::Sender<Outcome>);
 
 /// One attempt of a call. Either the link's task sends it, or its caller withdraws it, whichever comes first.
@@ -262,8 +259,8 @@ impl Task {
         let invalid = |error| ConnectionError::Unexpected(format!("an invalid answer: {error}"));
         self.status.lock().is_working = true;
         let mut is_revoked = false;
-        while let Some((number, mut frame)) = take_frame(received, MAX_ANSWER_LINE_BYTES).map_err(invalid)? {
-            let answer: Answered = frame.get("answer").map_err(invalid)?;
+        while let Some((number, frame)) = take_frame(received, MAX_ANSWER_LINE_BYTES).map_err(invalid)? {
+            let answer = Answer::from_frame(frame).map_err(invalid)?;
             if let Response::Failed(failure) = &answer.response {
                 self.dialer
                     .lost

@@ -9,9 +9,8 @@ use std::{
 use tokio::time::{Instant, sleep_until, timeout_at};
 use wiber_protocol::{
     chat::{
-        calls::{Call, Changes, Declined, NewMessage, Reply},
+        calls::{Action, Amendment, Cause, Changes, Declined, Failure, NewMessage, Request, Response},
         people::NewsPosition,
-        requests::{Action, Amendment, Cause, Failure, LabelledChanges, Request, Response},
     },
     line::LineError,
     record::LARGEST_BODY_BYTES,
@@ -35,13 +34,14 @@ const IMPORT_PATIENCE: u32 = 3;
 /// How long the news come from another node, after they have fallen behind.
 const DETOUR_TIME: Duration = Duration::from_secs(30);
 
+/// Why [`Client::call`] has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     #[error(transparent)]
     Declined(Declined),
-    /// A node's error line, which another attempt would get too.
-    #[error("{0}")]
-    Rejected(String),
+    /// Any other refusal. The call has changed nothing, and another node would refuse it, too.
+    #[error(transparent)]
+    Rejected(Failure),
     #[error("the nodes are too old for this call: upgrade them")]
     OldNodes,
     /// No node has served the call, and it has changed nothing.
@@ -52,42 +52,30 @@ pub enum CallError {
     Unknown(String),
 }
 
-/// Why [`Client::request_chat`] has failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum RequestError {
-    /// The request has changed nothing, and another node would refuse it, too.
-    #[error(transparent)]
-    Refused(Failure),
-    #[error("the nodes are too old for this request: upgrade them")]
-    OldNodes,
-    /// No node has served the request, and it has changed nothing.
-    #[error("{0}")]
-    Unavailable(String),
-    /// The request may have taken effect.
-    #[error("{0}")]
-    Unknown(String),
-}
+impl CallError {
+    /// Returns a refusal of which only the text is known.
+    pub fn rejected(line: String) -> Self {
+        Self::Rejected(Failure {
+            cause: Cause::Refused,
+            line,
+        })
+    }
 
-impl RequestError {
-    /// Returns why the nodes have refused the request.
+    /// Returns why the nodes have refused the call.
     pub fn cause(&self) -> Option<Cause> {
-        let Self::Refused(failure) = self else { return None };
-        Some(failure.cause)
+        match self {
+            Self::Declined(cause) => Some(Cause::Declined(*cause)),
+            Self::Rejected(failure) => Some(failure.cause),
+            _ => None,
+        }
     }
 }
 
-impl From<RequestError> for CallError {
-    fn from(error: RequestError) -> Self {
-        match error {
-            RequestError::Refused(Failure {
-                cause: Cause::Declined(cause),
-                ..
-            }) => Self::Declined(cause),
-            RequestError::Refused(failure) => Self::Rejected(failure.line),
-            RequestError::OldNodes => Self::OldNodes,
-            RequestError::Unavailable(reasons) => Self::Unavailable(reasons),
-            RequestError::Unknown(reasons) => Self::Unknown(reasons),
+impl From<Failure> for CallError {
+    fn from(failure: Failure) -> Self {
+        match failure.cause {
+            Cause::Declined(cause) => Self::Declined(cause),
+            _ => Self::Rejected(failure),
         }
     }
 }
@@ -116,28 +104,15 @@ impl NewsCursor {
 
 impl Client {
     /// Makes a request, and adds its cost to `cost`. `pick` takes the expected kind of response.
-    pub async fn request_chat<T>(
+    pub async fn call<T>(
         &self,
         request: Request,
         until: Instant,
         cost: &mut u64,
         pick: impl FnOnce(Response) -> Option<T>,
-    ) -> Result<T, RequestError> {
+    ) -> Result<T, CallError> {
         let (response, _) = self.inner.call(request, None, until, cost).await?;
         pick(response).ok_or_else(wrong_reply)
-    }
-
-    /// Makes a call other than [`Call::Send`], and adds its cost to `cost`. `pick` takes the expected kind of reply.
-    pub async fn call<T>(
-        &self,
-        call: Call,
-        until: Instant,
-        cost: &mut u64,
-        pick: fn(Reply) -> Option<T>,
-    ) -> Result<T, CallError> {
-        Ok(self
-            .request_chat(call.into(), until, cost, |response| pick(response.reply()?))
-            .await?)
     }
 
     /// Stores a person's message, and adds the call's cost to `cost`.
@@ -149,7 +124,7 @@ impl Client {
     ) -> Result<Result<Published, PublishError>, CallError> {
         let id = message.id.clone();
         let failure = match self
-            .request_chat(Call::Send(message).into(), until, cost, Response::stored)
+            .call(Request::Send(message), until, cost, Response::stored)
             .await
         {
             Ok(stored) => {
@@ -161,15 +136,14 @@ impl Client {
                     duplicate: stored.duplicate,
                 }));
             }
-            Err(RequestError::Refused(failure)) => failure,
-            Err(error) => return Err(error.into()),
+            Err(CallError::Rejected(failure)) if failure.cause != Cause::Unauthorized => failure,
+            Err(error) => return Err(error),
         };
         Ok(Err(match failure.cause {
             Cause::IdConflict => PublishError::IdConflict { id },
             Cause::IdExpired => PublishError::IdExpired { id },
             Cause::TooLarge { max_bytes } => PublishError::TooLarge { max_bytes },
             Cause::TooManyTopics { max } => PublishError::TooManyTopics { max },
-            Cause::Declined(_) | Cause::Unauthorized => return Err(RequestError::Refused(failure).into()),
             _ => PublishError::Rejected(explain_answer(&failure.line)),
         }))
     }
@@ -181,24 +155,15 @@ impl Client {
         cursor: &mut NewsCursor,
         wants_rows: impl Fn() -> bool,
     ) -> Result<Changes, CallError> {
-        Ok(self.next_labelled_changes(cursor, wants_rows).await?.changes)
-    }
-
-    /// Like [`Self::next_changes`], and also returns rooms' data and people's settings.
-    pub async fn next_labelled_changes(
-        &self,
-        cursor: &mut NewsCursor,
-        wants_rows: impl Fn() -> bool,
-    ) -> Result<LabelledChanges, CallError> {
         cursor.detour.take_if(|(_, until)| *until <= Instant::now());
         let first = cursor.detour.map(|(node, _)| node);
         let ask = async |after, with_rows| {
             let until = Instant::now() + self.inner.options.read_timeout;
             let (response, cluster) = self
                 .inner
-                .call(Call::News { after, with_rows }.into(), first, until, &mut 0)
+                .call(Request::News { after, with_rows }, first, until, &mut 0)
                 .await?;
-            let changes = LabelledChanges::from_response(response).ok_or_else(wrong_reply)?;
+            let changes = response.news().ok_or_else(wrong_reply)?;
             Ok::<_, CallError>((changes, cluster))
         };
         let (after, with_rows) = (cursor.place.as_ref().map(|(at, _)| *at), wants_rows());
@@ -231,14 +196,14 @@ impl Client {
     }
 }
 
-fn wrong_reply() -> RequestError {
-    RequestError::Unknown("the node has answered with another kind of reply".to_owned())
+fn wrong_reply() -> CallError {
+    CallError::Unknown("the node has answered with another kind of reply".to_owned())
 }
 
 /// Refuses what no node would accept.
 fn check(request: &Request) -> Result<(), Failure> {
     let body_bytes = match request {
-        Request::Call(Call::Send(message)) => message.body.len(),
+        Request::Send(message) => message.body.len(),
         Request::Amend(Amendment {
             action: Action::Edit(data),
             ..
@@ -263,7 +228,7 @@ fn check(request: &Request) -> Result<(), Failure> {
 }
 
 /// Decides what a node's refusal means. `is_open` says that an earlier attempt may have taken effect.
-fn judge<T>(request: &Request, failure: Failure, is_open: bool) -> Outcome<Result<T, RequestError>> {
+fn judge<T>(request: &Request, failure: Failure, is_open: bool) -> Outcome<Result<T, CallError>> {
     let not_done = |reason| Outcome::NotDone { reason, hint: None };
     match failure.cause {
         Cause::Unavailable | Cause::Revoked => not_done(Reason::from_error_line(&failure.line)),
@@ -272,14 +237,10 @@ fn judge<T>(request: &Request, failure: Failure, is_open: bool) -> Outcome<Resul
             reason: Reason::from_error_line(&failure.line),
         },
         // A gateway answers `NeedsTopic` by calling again. After any other cause, the earlier attempt stays open.
-        Cause::Declined(Declined::NeedsTopic) | Cause::IdConflict => {
-            Outcome::Done(Err(RequestError::Refused(failure)))
-        }
-        Cause::Declined(cause) if is_open => Outcome::Done(Err(RequestError::Unknown(cause.to_string()))),
-        _ if is_open && request.stored_id().is_some() => {
-            Outcome::Done(Err(RequestError::Unknown(failure.line)))
-        }
-        _ => Outcome::Done(Err(RequestError::Refused(failure))),
+        Cause::Declined(Declined::NeedsTopic) | Cause::IdConflict => Outcome::Done(Err(failure.into())),
+        Cause::Declined(cause) if is_open => Outcome::Done(Err(CallError::Unknown(cause.to_string()))),
+        _ if is_open && request.stored_id().is_some() => Outcome::Done(Err(CallError::Unknown(failure.line))),
+        _ => Outcome::Done(Err(failure.into())),
     }
 }
 
@@ -297,8 +258,8 @@ impl Inner {
         first: Option<usize>,
         until: Instant,
         cost: &mut u64,
-    ) -> Result<(Response, Option<ClusterId>), RequestError> {
-        check(&call).map_err(RequestError::Refused)?;
+    ) -> Result<(Response, Option<ClusterId>), CallError> {
+        check(&call).map_err(CallError::Rejected)?;
         let (call, mut backoff, mut reasons) = (Arc::new(call), self.backoff(), Reasons::default());
         let (mut node, mut attempts) = (
             self.nodes
@@ -333,7 +294,7 @@ impl Inner {
                 }
             }
             if let Some(denial) = reasons.denial(self.nodes.count()) {
-                return Err(RequestError::Refused(Failure {
+                return Err(CallError::Rejected(Failure {
                     cause: Cause::Unauthorized,
                     line: denial,
                 }));
@@ -345,16 +306,16 @@ impl Inner {
             }
             if attempts % self.nodes.count() == 0 {
                 if has_old && !is_open && !has_new {
-                    return Err(RequestError::OldNodes);
+                    return Err(CallError::OldNodes);
                 }
                 sleep_until(until.min(Instant::now() + backoff.next())).await;
             }
         }
         let reasons = self.format_reasons(&reasons);
         Err(if is_open {
-            RequestError::Unknown(reasons)
+            CallError::Unknown(reasons)
         } else {
-            RequestError::Unavailable(reasons)
+            CallError::Unavailable(reasons)
         })
     }
 

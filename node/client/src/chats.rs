@@ -1,36 +1,27 @@
-//! The data of rooms, people's settings, reports, and exports and imports of chats. They need log format 8, and are safe to repeat.
+//! The data of rooms, people's settings, reports, and exports and imports of chats. They are safe to repeat.
 
 use wiber_protocol::chat::{
-    calls::{Caller, Declined},
+    calls::{Caller, Declined, Report, Reported, Request, Response, Setting},
     export::ExportPage,
     import::{ImportLines, ImportSummary, Imported, Step},
     labels::{Json, SettingsChange},
-    requests::{Report, Reported, Request, Response, Setting},
     rooms::BlockPage,
 };
 
 use crate::{Client, QueueChanges, RoomError};
 
 impl Client {
-    async fn ask_for_chat<T>(
-        &self,
-        request: Request,
-        pick: fn(Response) -> Option<T>,
-    ) -> Result<T, RoomError> {
-        self.request_as_backend(request, pick).await
-    }
-
     /// Gives a room up to 1 KiB of JSON, such as a title, or removes that. Makes the topic a room. Returns false if nothing
     /// has changed.
     pub async fn set_room_data(&self, room: &str, data: Option<Json>) -> Result<bool, RoomError> {
         let room = room.to_owned();
-        self.ask_for_chat(Request::SetRoomData { room, data }, Response::changed)
+        self.request_as_backend(Request::SetRoomData { room, data }, Response::changed)
             .await
     }
 
     /// Returns what [`Self::set_room_data`] has stored.
     pub async fn room_data(&self, room: &str) -> Result<Option<Json>, RoomError> {
-        self.ask_for_chat(Request::RoomData(room.to_owned()), Response::room_data)
+        self.request_as_backend(Request::RoomData(room.to_owned()), Response::room_data)
             .await
     }
 
@@ -46,7 +37,8 @@ impl Client {
             caller: Caller::for_backend(person, topic),
             change,
         };
-        self.ask_for_chat(Request::Set(setting), Response::changed).await
+        self.request_as_backend(Request::Set(setting), Response::changed)
+            .await
     }
 
     /// Returns up to `limit` people whom `person` blocks, and whose names sort after `after`. A page has at most 1,000.
@@ -61,19 +53,19 @@ impl Client {
             after: after.map(str::to_owned),
             limit,
         };
-        self.ask_for_chat(request, Response::blocks).await
+        self.request_as_backend(request, Response::blocks).await
     }
 
     /// Returns the number for a person's badge: their unread messages outside muted and hidden rows, up to 1,000.
     pub async fn unread_total(&self, person: &str) -> Result<u64, RoomError> {
-        self.ask_for_chat(Request::UnreadTotal(person.to_owned()), Response::unread_total)
+        self.request_as_backend(Request::UnreadTotal(person.to_owned()), Response::unread_total)
             .await
     }
 
     /// Adds a job with all versions of a message to the report's queue, which is declared if it is missing.
     pub async fn report_message(&self, report: Report) -> Result<Reported, RoomError> {
         let result = self
-            .ask_for_chat(Request::Report(report.clone()), Response::reported)
+            .request_as_backend(Request::Report(report.clone()), Response::reported)
             .await;
         if result != Err(RoomError::Declined(Declined::NoQueue)) {
             return result;
@@ -82,7 +74,7 @@ impl Client {
         declared.map_err(|error| {
             RoomError::Rejected(format!("cannot declare the queue {}: {error}", report.queue))
         })?;
-        self.ask_for_chat(Request::Report(report), Response::reported)
+        self.request_as_backend(Request::Report(report), Response::reported)
             .await
     }
 
@@ -96,7 +88,7 @@ impl Client {
             person: person.map(str::to_owned),
             after: after.map(str::to_owned),
         };
-        self.ask_for_chat(request, Response::exported).await
+        self.request_as_backend(request, Response::exported).await
     }
 
     /// Imports whole chats from lines in the form of [`Self::export_chats`]: at most 1 MB, 10,000 lines and about 30
@@ -112,13 +104,13 @@ impl Client {
 
     async fn import_lines(&self, lines: Vec<String>, is_dry_run: bool) -> Result<ImportSummary, RoomError> {
         let request = Request::ImportLines(ImportLines { lines, is_dry_run });
-        self.ask_for_chat(request, Response::imported_lines).await
+        self.request_as_backend(request, Response::imported_lines).await
     }
 
     /// Does some steps of `wiber chats import`.
     #[doc(hidden)]
     pub async fn import_steps(&self, steps: Vec<Step>) -> Result<Imported, RoomError> {
-        self.ask_for_chat(Request::Import(steps), Response::imported)
+        self.request_as_backend(Request::Import(steps), Response::imported)
             .await
     }
 }

@@ -175,13 +175,12 @@ impl Inner {
         *epoch
     }
 
-    /// Asks for the members. Returns `None` if the nodes that answer are still starting, or are of an older version.
+    /// Asks for the members. Returns `None` if the nodes that answer are still starting.
     async fn members(&self) -> Result<Option<NodesLine>, ConnectError> {
         let mut has_node = false;
         let judge = |Answer { reply, .. }| {
             self.dialer.record_referral(&reply);
-            has_node |=
-                reply == "ERR unknown" || matches!(Reply::parse(&reply), Some(Reply::Unavailable { .. }));
+            has_node |= matches!(Reply::parse(&reply), Some(Reply::Unavailable { .. }));
             Ok(NodesLine::parse(&reply).ok_or_else(|| Reason::from_error_line(&reply)))
         };
         let asked = self

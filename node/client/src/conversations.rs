@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::{
     chat::{
-        calls::{Call, Declined, NewMessage, Position, Reply},
+        calls::{Declined, NewMessage, Position, Request, Response},
         conversation::{ConversationPage, Mark, check_person, people_of, topic_of},
         data::Data,
         list_lines::{ConversationCommand, ConversationQuery, ConversationReply},
@@ -132,7 +132,7 @@ impl Client {
             Err(CallError::Declined(Declined::LostPosition | Declined::CannotTell)) => rejected(UNKNOWN_SEEN),
             Err(CallError::Declined(Declined::Denied)) => rejected(NOT_PERMITTED),
             Err(CallError::Declined(Declined::NotARoom)) => rejected(NOT_A_ROOM),
-            Err(CallError::Rejected(reason)) => Err(PublishError::Rejected(reason)),
+            Err(CallError::Rejected(failure)) => Err(PublishError::Rejected(failure.line)),
             Err(CallError::Unknown(reason)) => Err(PublishError::Unknown(reason)),
             Err(error) => Err(PublishError::Unavailable(error.to_string())),
         }
@@ -150,13 +150,13 @@ impl Client {
                 epoch: String::new(),
             };
             let marked = self
-                .call_as_backend(
-                    Call::Read {
+                .request_as_backend(
+                    Request::Read {
                         topic,
                         person,
                         position,
                     },
-                    Reply::read,
+                    Response::marker,
                 )
                 .await;
             return marked.map_err(|error| match error {

@@ -1,14 +1,13 @@
-//! Variants of the page and event types whose records include their keys. They exist because [`crate::RecordLine`] has
-//! no field for a key.
+//! The events of a subscription or a member, together with the end of a table.
 
 use std::sync::Arc;
 
 use crate::{
-    Consistency, RecordDetails, Restart,
+    RecordDetails, Restart,
     meter::{HeldMemory, Holding, Meter},
 };
 
-/// An event of a subscription or of a group member, with all fields of a record.
+/// An event of a subscription or of a group member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Detailed<E> {
     /// The next record.
@@ -33,30 +32,5 @@ impl<E> Detailed<E> {
             _ => None,
         };
         (self, None, held)
-    }
-}
-
-/// Like [`crate::ReadPage`], with all fields of the records.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct DetailedPage {
-    /// The records, oldest first.
-    pub records: Vec<RecordDetails>,
-    /// See [`crate::ReadPage::high_watermark`].
-    pub high_watermark: u64,
-    /// See [`crate::ReadPage::log_start_offset`].
-    pub log_start_offset: u64,
-    /// The consistency with which the page was read.
-    pub consistency: Consistency,
-    /// See [`crate::ReadPage::next_offset`].
-    pub next_offset: u64,
-}
-
-impl DetailedPage {
-    /// Returns the offset of the first record. For an empty page, returns the offset at which the next page starts.
-    pub(crate) fn first_offset(&self) -> u64 {
-        self.records
-            .first()
-            .map_or(self.next_offset, |record| record.offset)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A member connects to any node, follows redirects, and joins again when that node is lost. When the member's
 //! connection ends, the group redelivers the member's unacknowledged records. So a record can arrive more than once.
-//! The code that processes records must tolerate duplicates or check [`RecordLine::delivery`].
+//! The code that processes records must tolerate duplicates or check [`RecordDetails::delivery`].
 
 mod ack;
 mod deliveries;
@@ -21,8 +21,7 @@ use std::{collections::VecDeque, ops::RangeInclusive, sync::Arc, time::Duration}
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use wiber_protocol::line::{
-    Command, DEFAULT_IN_FLIGHT, LineError, Membership, RecordDetails, RecordLine, SubscribeCommand,
-    SubscribeStart,
+    Command, DEFAULT_IN_FLIGHT, LineError, Membership, RecordDetails, SubscribeCommand, SubscribeStart,
 };
 
 pub use self::{
@@ -147,8 +146,8 @@ pub enum MemberEvent {
         /// The node's id.
         node: String,
     },
-    /// A record to process and then to acknowledge. [`RecordLine::delivery`] is the delivery attempt, counted from 1.
-    Record(Box<RecordLine>),
+    /// A record to process and then to acknowledge. [`RecordDetails::delivery`] is the delivery attempt, counted from 1.
+    Record(Box<RecordDetails>),
     /// Retention deleted these offsets before the group processed them.
     Skipped {
         /// The first deleted offset.
@@ -200,7 +199,7 @@ impl Member {
     pub async fn next(&mut self) -> Option<MemberEvent> {
         loop {
             match self.next_detailed().await? {
-                Detailed::Record(record) => return Some(MemberEvent::Record(Box::new(record.line))),
+                Detailed::Record(record) => return Some(MemberEvent::Record(record)),
                 Detailed::Other(event) => return Some(event),
                 Detailed::Live => {}
             }
@@ -229,7 +228,7 @@ impl Member {
     }
 
     /// Waits for the next record and skips all other events; `None` if the group was deleted or cannot be joined.
-    pub async fn next_record(&mut self) -> Option<RecordLine> {
+    pub async fn next_record(&mut self) -> Option<RecordDetails> {
         loop {
             if let MemberEvent::Record(record) = self.next().await? {
                 return Some(*record);
@@ -246,12 +245,12 @@ impl Member {
     ///
     /// # Errors
     /// See [`AckError`].
-    pub async fn ack(&self, record: &RecordLine) -> Result<(), AckError> {
+    pub async fn ack(&self, record: &RecordDetails) -> Result<(), AckError> {
         self.handle.ack(record).await
     }
 
     /// Rejects a record, like [`MemberHandle::nack`].
-    pub async fn nack(&self, record: &RecordLine) {
+    pub async fn nack(&self, record: &RecordDetails) {
         self.handle.nack(record).await;
     }
 }
@@ -308,7 +307,7 @@ impl MemberHandle {
     ///
     /// # Errors
     /// See [`AckError`]. After [`AckError::Unknown`], the record can be acknowledged again.
-    pub async fn ack(&self, record: &RecordLine) -> Result<(), AckError> {
+    pub async fn ack(&self, record: &RecordDetails) -> Result<(), AckError> {
         let offsets = record.offset..=record.offset;
         self.ack_delivered(offsets, Some(&record.id), DEFAULT_ACK_DEADLINE)
             .await
@@ -330,7 +329,7 @@ impl MemberHandle {
 
     /// Rejects the record, so that the group delivers it again at once. This has no effect after the acknowledgement
     /// timeout or a lost connection, because the group then delivers the record again anyway.
-    pub async fn nack(&self, record: &RecordLine) {
+    pub async fn nack(&self, record: &RecordDetails) {
         self.queue_nack(record.offset, Some(&record.id), None).await;
     }
 

@@ -41,11 +41,7 @@ impl Client {
     /// # Errors
     /// See [`ReadError`].
     pub async fn value(&self, topic: &str, key: &str) -> Result<Option<RecordDetails>, ReadError> {
-        Ok(self
-            .read_page_detailed(&Read::value(topic, key))
-            .await?
-            .records
-            .pop())
+        Ok(self.read_page(&Read::value(topic, key)).await?.records.pop())
     }
 
     /// Returns the current values of all keys, with strong consistency. For a table that may not fit into memory, use
@@ -55,7 +51,7 @@ impl Client {
     /// See [`ReadError`].
     pub async fn table(&self, topic: &str) -> Result<BTreeMap<String, RecordDetails>, ReadError> {
         let (mut records, mut table) = (self.read_all(Read::table(topic)), BTreeMap::new());
-        while let Some(record) = records.next_detailed().await? {
+        while let Some(record) = records.next().await? {
             let Some(key) = record.key.clone() else { continue };
             if record.ends_key {
                 table.remove(&key);

@@ -108,7 +108,7 @@ pub use wiber_protocol as protocol;
 pub use wiber_protocol::{
     address::AddressError,
     chat::{
-        calls::Declined,
+        calls::{Amendment, Declined, MessagesQuery, Report, Reported, Stored, Window},
         conversation::{Conversation, ConversationPage, LastMessage},
         data::Data,
         export::ExportPage,
@@ -116,7 +116,6 @@ pub use wiber_protocol::{
         labels::{Json, SettingsChange},
         list_lines::ConversationQuery,
         message::{Message as ChatMessage, MessagePage, Reaction},
-        requests::{Amendment, MessagesQuery, Report, Reported, Stored, Window},
         rooms::{
             BlockPage, Grant, GrantChange, History, ListedRoom, Participant, ParticipantPage, Right,
             RightSet, RoomPage,
@@ -136,14 +135,14 @@ pub use wiber_protocol::{
     },
     lanes::{LaneList, LaneRun, LaneWait, ListedLane},
     line::{
-        Consistency, Crashed, GroupDetails, GroupLine, LineError, PublishOptions, RecordDetails, RecordLine,
-        RecordLineError, SubscribeStart, TopicDetails, TopicLine, WorkRefusal,
+        Consistency, Crashed, GroupDetails, LineError, PublishOptions, RecordDetails, RecordLineError,
+        SubscribeStart, TopicDetails, WorkRefusal,
     },
     progress::Harm,
     record::Delay,
     schedule::{Overlap, RunOutcome, Schedule, ScheduleDetails, SchedulePage, ScheduleRun, Times},
-    settings::{GroupPolicy, LaneChanges, LaneConfig, LanePolicy, Rate, TopicChanges, TopicPolicy},
-    topic_op::{Discard, Setting, TopicAction, TopicOp, TopicSettings},
+    settings::{GroupPolicy, LaneChanges, LaneConfig, LanePolicy, Rate, TopicChanges},
+    topic_op::{Discard, Setting, TopicAction, TopicSettings},
     work::{DelayedRecord, GroupChanges, GroupConfig, Letters, OnExhausted, Order, Settled},
 };
 #[cfg(feature = "tls")]
@@ -159,7 +158,7 @@ pub use crate::{
     batch::BatchError,
     connect::ConnectError,
     conversations::{ConversationWatch, DirectMessage},
-    detailed::{Detailed, DetailedPage},
+    detailed::Detailed,
     group::{
         AckError, DEFAULT_ACK_DEADLINE, GroupOptions, Lease, Member, MemberEvent, MemberHandle,
         job::{EnqueueError, JobHandle},

@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use wiber_protocol::line::{
-    Command, Consistency, GroupDetails, GroupLine, LineError, MAX_LISTED, Reply, TopicDetails, TopicLine,
-    WorkReply,
+    Command, Consistency, GroupDetails, LineError, MAX_LISTED, Reply, TopicDetails, WorkReply,
 };
 
 use crate::{
@@ -28,10 +27,7 @@ impl TopicPages {
             return Ok(None);
         }
         let (pattern, after) = (self.pattern.as_deref(), self.after.as_deref());
-        let page = self
-            .client
-            .topics_page_detailed(pattern, after, MAX_LISTED)
-            .await?;
+        let page = self.client.topics_page(pattern, after, MAX_LISTED).await?;
         self.has_ended = (page.len() as u64) < MAX_LISTED;
         self.after = page.last().map(|topic| topic.topic.clone());
         Ok((!page.is_empty()).then_some(page))
@@ -88,17 +84,6 @@ impl Client {
         pattern: Option<&str>,
         after: Option<&str>,
         limit: u64,
-    ) -> Result<Vec<TopicLine>, ReadError> {
-        let page = self.topics_page_detailed(pattern, after, limit).await?;
-        Ok(page.into_iter().map(Into::into).collect())
-    }
-
-    /// Like [`Self::topics_page`], with the counts and settings of the topics.
-    pub async fn topics_page_detailed(
-        &self,
-        pattern: Option<&str>,
-        after: Option<&str>,
-        limit: u64,
     ) -> Result<Vec<TopicDetails>, ReadError> {
         let command = encode_command(&Command::Topics {
             pattern,
@@ -126,10 +111,10 @@ impl Client {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub async fn topics(&self, pattern: Option<&str>) -> Result<Vec<TopicLine>, ReadError> {
+    pub async fn topics(&self, pattern: Option<&str>) -> Result<Vec<TopicDetails>, ReadError> {
         let (mut pages, mut all) = (self.topic_pages(pattern), Vec::new());
         while let Some(page) = pages.next().await? {
-            all.extend(page.into_iter().map(TopicLine::from));
+            all.extend(page);
         }
         Ok(all)
     }
@@ -158,17 +143,11 @@ impl Client {
     /// at most 100,000 groups.
     ///
     /// Only the leader reports the number of members. If the leader cannot be reached, the list comes from another node,
-    /// and [`GroupLine::members`] is `None`.
+    /// and [`GroupDetails::members`] is `None`.
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub async fn groups(&self, pattern: Option<&str>) -> Result<Vec<GroupLine>, ReadError> {
-        let groups = self.groups_detailed(pattern).await?;
-        Ok(groups.into_iter().map(|group| group.line).collect())
-    }
-
-    /// Like [`Self::groups`], but also returns for each group its job counts by state, and whether the group is paused.
-    pub async fn groups_detailed(&self, pattern: Option<&str>) -> Result<Vec<GroupDetails>, ReadError> {
+    pub async fn groups(&self, pattern: Option<&str>) -> Result<Vec<GroupDetails>, ReadError> {
         let command = encode_command(&Command::Groups { pattern })?;
         let mut without_members = None;
         let judge = |Answer { groups, reply, .. }| match Reply::parse(&reply) {

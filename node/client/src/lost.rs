@@ -20,7 +20,7 @@ pub(crate) struct LostConnections(Mutex<BTreeSet<ConnectionName>>);
 
 impl LostConnections {
     /// Remembers a connection whose last change got no definite answer, so that it can be revoked. Does nothing if
-    /// `name` is `None`, as it is for a connection to an older node.
+    /// `name` is `None`.
     pub(crate) fn mark_lost(&self, name: Option<ConnectionName>) {
         self.names().extend(name);
     }

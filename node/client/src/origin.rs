@@ -4,7 +4,7 @@
 //! A reader remembers its cluster id, and a log index at which its topic existed. If a node reports that the topic was
 //! created after that index, the topic must have been deleted and created again.
 
-use wiber_protocol::line::{OriginLine, RecordLine, SubscribeStart};
+use wiber_protocol::line::{OriginLine, RecordDetails, SubscribeStart};
 
 use crate::dialer::ClusterId;
 
@@ -119,7 +119,7 @@ impl Origin {
         }
     }
 
-    pub(crate) fn update_from_record(&mut self, record: &RecordLine) {
+    pub(crate) fn update_from_record(&mut self, record: &RecordDetails) {
         self.seen_us = self.seen_us.max(Some(record.corrected_us));
         if !self.is_pattern {
             self.seen_index = self.seen_index.max(Some(record.log_index));

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use wiber_protocol::{
     chat::{
-        calls::{Call, Reply},
+        calls::{Request, Response},
         list_lines::ConversationQuery,
         people::{PeopleCommand, PeopleReply, Removal},
     },
@@ -132,11 +132,11 @@ impl Client {
         let mut erased = ErasedUser::default();
         let conversations = self.delete_conversations(person).await;
         loop {
-            let call = Call::Erase {
+            let call = Request::Erase {
                 person: person.to_owned(),
                 messages: in_rooms,
             };
-            let step = match self.call_as_backend(call, Reply::erased).await {
+            let step = match self.request_as_backend(call, Response::erased).await {
                 Ok(step) => step,
                 Err(RoomError::Unconfirmed(reasons)) => return Err(UserError::Unconfirmed(reasons)),
                 Err(RoomError::Rejected(line)) => return Err(UserError::Rejected(line)),

@@ -99,7 +99,7 @@ pub async fn delete(client: &Client, queue: &str, dead_topic: &str) -> Result<()
 
 /// Fails if `topic` has a consumer group other than `own`.
 async fn refuse_other_readers(client: &Client, topic: &str, own: Option<&str>) -> Result<(), RemovalError> {
-    let groups = client.groups_detailed(Some(topic)).await?;
+    let groups = client.groups(Some(topic)).await?;
     let other = groups
         .iter()
         .find(|of| of.topic == topic && Some(&*of.group) != own);

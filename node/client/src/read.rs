@@ -7,11 +7,11 @@ mod queues;
 use bytes::Bytes;
 use wiber_protocol::line::{
     Command, Consistency, LineError, MAX_READ_BYTES, MAX_READ_RECORDS, ReadCommand, ReadSelect, ReadStart,
-    RecordLine,
+    RecordDetails,
 };
 
 pub(crate) use self::asking::ReadVerdict;
-use crate::{Client, DetailedPage};
+use crate::Client;
 
 /// The position at which a read starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,13 +120,10 @@ impl Read {
             limit,
             max_bytes: self.max_bytes.min(MAX_READ_BYTES),
             consistency: self.consistency,
+            before: self.before,
             ..ReadCommand::new(&self.topic, start)
         });
         command.write(&mut line)?;
-        if let Some(offset) = self.before {
-            line.pop();
-            line.extend(format!(" --before {offset}\n").bytes());
-        }
         Ok(line.into())
     }
 }
@@ -135,7 +132,7 @@ impl Read {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadPage {
     /// The records; empty if there are none at the requested position.
-    pub records: Vec<RecordLine>,
+    pub records: Vec<RecordDetails>,
     /// The offset of the topic's newest record at the time of the read; 0 if the topic never had a record.
     pub high_watermark: u64,
     /// The topic's first offset that retention has not deleted.
@@ -147,6 +144,13 @@ pub struct ReadPage {
 }
 
 impl ReadPage {
+    /// Returns the offset of the first record. For an empty page, returns the offset at which the next page starts.
+    pub(crate) fn first_offset(&self) -> u64 {
+        self.records
+            .first()
+            .map_or(self.next_offset, |record| record.offset)
+    }
+
     /// Returns the offset where the topic's newest `count` records start, or the oldest offset if there are fewer.
     /// Deleted records count too, so fewer than `count` records may remain from there on.
     /// [`crate::ReadAll::first_offset`] counts only existing records.
@@ -192,14 +196,6 @@ impl Client {
     /// # Errors
     /// See [`ReadError`].
     pub async fn read_page(&self, read: &Read) -> Result<ReadPage, ReadError> {
-        self.read_page_detailed(read).await.map(Into::into)
-    }
-
-    /// Like [`Client::read_page`], with the keys of the records.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub async fn read_page_detailed(&self, read: &Read) -> Result<DetailedPage, ReadError> {
         match &self.meter {
             Some(meter) if read.limit > 0 => Box::pin(self.inner.read_metered(&**meter, read)).await,
             _ => self.inner.read_page(read).await,
@@ -209,7 +205,7 @@ impl Client {
     /// Returns the index of the log entry that created the topic, so that its offsets began at 1. Returns `None` for an
     /// unknown topic, and 0 if the node is too old to report the index.
     ///
-    /// Use it to check a saved offset. If this index is above the [`RecordLine::log_index`] of the saved record, the
+    /// Use it to check a saved offset. If this index is above the [`RecordDetails::log_index`] of the saved record, the
     /// topic was created again, and the offset is no longer valid.
     ///
     /// # Errors
@@ -241,18 +237,6 @@ impl Client {
     ) -> Result<ReadPage, ReadError> {
         let read = Read::new(topic, from).limit(limit).consistency(consistency);
         self.read_page(&read).await
-    }
-}
-
-impl From<DetailedPage> for ReadPage {
-    fn from(page: DetailedPage) -> Self {
-        Self {
-            records: page.records.into_iter().map(Into::into).collect(),
-            high_watermark: page.high_watermark,
-            log_start_offset: page.log_start_offset,
-            consistency: page.consistency,
-            next_offset: page.next_offset,
-        }
     }
 }
 

@@ -4,9 +4,9 @@ mod newest;
 
 use std::{ops::RangeInclusive, vec};
 
-use wiber_protocol::line::{Consistency, ReadSelect, RecordDetails, RecordLine};
+use wiber_protocol::line::{Consistency, ReadSelect, RecordDetails};
 
-use crate::{Client, DetailedPage, Read, ReadError, ReadFrom, origin::Origin};
+use crate::{Client, Read, ReadError, ReadFrom, ReadPage, origin::Origin};
 
 /// An iterator over the records of a read, made by [`Client::read_all`]. It holds one page in memory.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub struct ReadAll {
     /// The topic's oldest and newest offset when the read began.
     kept: Option<RangeInclusive<u64>>,
     /// The first page, if the search for the start offset has already read it. Keeping it saves a second request.
-    first_page: Option<DetailedPage>,
+    first_page: Option<ReadPage>,
     /// Tombstones up to this offset are left out, because their keys were deleted before the read of the table began.
     ended_before: u64,
     page: vec::IntoIter<RecordDetails>,
@@ -67,17 +67,12 @@ impl ReadAll {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub async fn next(&mut self) -> Result<Option<RecordLine>, ReadError> {
-        Ok(self.next_detailed().await?.map(Into::into))
-    }
-
-    /// Like [`Self::next`], with the record's key.
-    pub async fn next_detailed(&mut self) -> Result<Option<RecordDetails>, ReadError> {
+    pub async fn next(&mut self) -> Result<Option<RecordDetails>, ReadError> {
         loop {
             if let Some(record) = self.page.next() {
                 return Ok(Some(record));
             }
-            match self.next_page_detailed().await? {
+            match self.next_page().await? {
                 Some(records) => self.page = records.into_iter(),
                 None => return Ok(None),
             }
@@ -91,13 +86,7 @@ impl ReadAll {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub async fn next_page(&mut self) -> Result<Option<Vec<RecordLine>>, ReadError> {
-        let page = self.next_page_detailed().await?;
-        Ok(page.map(|records| records.into_iter().map(Into::into).collect()))
-    }
-
-    /// Like [`Self::next_page`], with the keys of the records.
-    pub async fn next_page_detailed(&mut self) -> Result<Option<Vec<RecordDetails>>, ReadError> {
+    pub async fn next_page(&mut self) -> Result<Option<Vec<RecordDetails>>, ReadError> {
         loop {
             let next = self.first_offset().await?;
             let Some(mut page) = self.page_at(next).await? else {
@@ -125,7 +114,7 @@ impl ReadAll {
     }
 
     /// Returns the page that starts at `next`, or `None` at the end of the read.
-    async fn page_at(&mut self, next: u64) -> Result<Option<DetailedPage>, ReadError> {
+    async fn page_at(&mut self, next: u64) -> Result<Option<ReadPage>, ReadError> {
         let end = self.end.unwrap_or(0);
         if self.first_page.is_some() || next > end || self.read.limit == 0 {
             return Ok(self.first_page.take());
@@ -194,7 +183,7 @@ impl ReadAll {
     }
 
     /// Reads one page. Fails if the cluster or the topic might have been replaced since the earlier pages were read.
-    async fn checked_page(&mut self, read: &Read) -> Result<DetailedPage, ReadError> {
+    async fn checked_page(&mut self, read: &Read) -> Result<ReadPage, ReadError> {
         let client = &self.client.inner;
         let mut attempts = client.nodes.count();
         let (page, source, line) = loop {
@@ -225,7 +214,7 @@ impl ReadAll {
     }
 
     /// Reads one page. If retention has deleted the requested record, moves `read` to the oldest remaining record.
-    async fn read_remaining_page(&mut self, read: &mut Read) -> Result<DetailedPage, ReadError> {
+    async fn read_remaining_page(&mut self, read: &mut Read) -> Result<ReadPage, ReadError> {
         loop {
             match self.checked_page(read).await {
                 Err(ReadError::OffsetOutOfRange { start, .. }) if matches!(read.from, ReadFrom::Offset(offset) if offset < start) =>

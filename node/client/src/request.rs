@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
-use wiber_protocol::line::{HEADER_CORRELATION_ID, HEADER_REPLY_TO, RecordLine};
+use wiber_protocol::line::{HEADER_CORRELATION_ID, HEADER_REPLY_TO, RecordDetails};
 
 pub(crate) use self::inbox::Inbox;
 pub use self::serve::ServeError;
@@ -65,7 +65,7 @@ impl Client {
         topic: &str,
         body: impl Into<Bytes>,
         timeout: Duration,
-    ) -> Result<RecordLine, RequestError> {
+    ) -> Result<RecordDetails, RequestError> {
         let until = Instant::now() + timeout;
         // Subscribe before publishing. Otherwise a fast reply would be missed.
         let inbox = self.inbox.open(&self.inner, until).await?;
@@ -95,7 +95,11 @@ impl Client {
     ///
     /// # Errors
     /// See [`ReplyError`].
-    pub async fn reply(&self, request: &RecordLine, body: impl Into<Bytes>) -> Result<Published, ReplyError> {
+    pub async fn reply(
+        &self,
+        request: &RecordDetails,
+        body: impl Into<Bytes>,
+    ) -> Result<Published, ReplyError> {
         let header = |key: &str| request.headers.get(key).ok_or(ReplyError::NoRequest);
         let reply = Publish::new(header(HEADER_REPLY_TO)?, body)
             .header(HEADER_CORRELATION_ID, header(HEADER_CORRELATION_ID)?);

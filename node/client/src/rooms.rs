@@ -3,8 +3,7 @@
 use tokio::time::Instant;
 use wiber_protocol::{
     chat::{
-        calls::{Call, Declined, Reply},
-        requests::{Request, Response},
+        calls::{Declined, Deletion, Request, Response},
         rooms::{GrantChange, Participant, ParticipantPage, RoomPage},
     },
     line::LineError,
@@ -31,13 +30,14 @@ pub enum RoomError {
 }
 
 impl Client {
-    pub(crate) async fn call_as_backend<T>(
-        &self,
-        call: Call,
-        pick: fn(Reply) -> Option<T>,
-    ) -> Result<T, RoomError> {
-        self.request_as_backend(call.into(), |response| pick(response.reply()?))
-            .await
+    /// Makes any request in the way of this client's other methods, for the routes of a gateway.
+    #[doc(hidden)]
+    pub async fn make_request(&self, request: Request) -> Result<Response, RoomError> {
+        match request {
+            Request::Amend(amendment) => self.amend(amendment).await.map(Response::Stored),
+            Request::Report(report) => self.report_message(report).await.map(Response::Reported),
+            request => self.request_as_backend(request, Some).await,
+        }
     }
 
     pub(crate) async fn request_as_backend<T>(
@@ -51,12 +51,12 @@ impl Client {
         } else {
             self.inner.options.read_timeout
         };
-        let result = Box::pin(self.request_chat(request, Instant::now() + time, &mut 0, pick)).await;
-        result.map_err(|error| match error.into() {
+        let result = Box::pin(self.call(request, Instant::now() + time, &mut 0, pick)).await;
+        result.map_err(|error| match error {
             CallError::Declined(cause @ Declined::Overloaded) => RoomError::Unconfirmed(cause.to_string()),
             CallError::Declined(cause) => RoomError::Declined(cause),
             CallError::OldNodes => RoomError::Declined(Declined::NeedsFormat),
-            CallError::Rejected(line) => RoomError::Rejected(line),
+            CallError::Rejected(failure) => RoomError::Rejected(failure.line),
             CallError::Unavailable(reasons) | CallError::Unknown(reasons) => RoomError::Unconfirmed(reasons),
         })
     }
@@ -69,21 +69,24 @@ impl Client {
         user: &str,
         change: impl Into<GrantChange>,
     ) -> Result<Participant, RoomError> {
-        let request = Request::add_participant(room.to_owned(), user.to_owned(), change.into());
-        self.request_as_backend(request, |response| response.reply()?.joined())
-            .await
+        let request = Request::Add {
+            room: room.to_owned(),
+            person: user.to_owned(),
+            change: change.into(),
+        };
+        self.request_as_backend(request, Response::joined).await
     }
 
     /// Removes a participant, who gets no later message. Returns false if the user was not in the room.
     pub async fn remove_participant(&self, room: &str, user: &str) -> Result<bool, RoomError> {
         let (room, person) = (room.to_owned(), user.to_owned());
-        self.call_as_backend(
-            Call::Leave {
+        self.request_as_backend(
+            Request::Leave {
                 room,
                 person,
                 is_own: false,
             },
-            Reply::changed,
+            Response::changed,
         )
         .await
     }
@@ -96,26 +99,26 @@ impl Client {
         limit: u64,
     ) -> Result<ParticipantPage, RoomError> {
         let (room, after) = (room.to_owned(), after.map(str::to_owned));
-        self.call_as_backend(
-            Call::Participants {
+        self.request_as_backend(
+            Request::Participants {
                 room,
                 after,
                 limit,
                 user: None,
             },
-            Reply::participants,
+            Response::participants,
         )
         .await
     }
 
     /// Returns up to `limit` rooms whose names sort after `after`. A page has at most 1,000.
     pub async fn rooms(&self, after: Option<&str>, limit: u64) -> Result<RoomPage, RoomError> {
-        self.call_as_backend(
-            Call::Rooms {
+        self.request_as_backend(
+            Request::Rooms {
                 after: after.map(str::to_owned),
                 limit,
             },
-            Reply::rooms,
+            Response::rooms,
         )
         .await
     }
@@ -131,14 +134,14 @@ impl Client {
     }
 
     async fn set_block(&self, user: &str, other: &str, holds: bool) -> Result<bool, RoomError> {
-        self.call_as_backend(
-            Call::Block {
+        self.request_as_backend(
+            Request::Block {
                 blocker: user.to_owned(),
                 blocked: other.to_owned(),
                 holds,
                 is_own: false,
             },
-            Reply::changed,
+            Response::changed,
         )
         .await
     }
@@ -146,13 +149,14 @@ impl Client {
     /// Deletes one message of a conversation or a room, and appends a notice of that. Returns false if the message was
     /// deleted already.
     pub async fn delete_message(&self, topic: &str, offset: u64) -> Result<bool, RoomError> {
-        self.call_as_backend(
-            Call::Delete {
+        self.request_as_backend(
+            Request::Delete(Deletion {
                 topic: topic.to_owned(),
                 offset,
+                epoch: String::new(),
                 caller: None,
-            },
-            Reply::changed,
+            }),
+            Response::changed,
         )
         .await
     }

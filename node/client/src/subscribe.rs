@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::{
-    line::{KeySubscribeCommand, Keys, LineError, RecordLine, SubscribeCommand, SubscribeStart},
+    line::{Command, Keys, LineError, RecordDetails, SubscribeCommand, SubscribeStart},
     pattern::Pattern,
 };
 
@@ -80,7 +80,7 @@ impl Subscribe {
     /// Delivers the records in the order of their publication: by cluster time, then Lamport time, then node.
     ///
     /// The client holds each record back for up to `hold` (1 ms to 60 s), because earlier records may still arrive. A
-    /// record that arrives too late for its place is delivered at once, with [`RecordLine::late`] set.
+    /// record that arrives too late for its place is delivered at once, with [`RecordDetails::late`] set.
     ///
     /// The client holds back at most 65,536 records and 64 MiB. Beyond that, it delivers the earliest records sooner.
     /// If the connection is lost, the client keeps the records that it holds back.
@@ -152,16 +152,16 @@ impl Subscribe {
 
     /// Checks the subscription, and parses its patterns.
     fn parse(&self) -> Result<(Pattern, Option<Keys>), LineError> {
+        let keys = self.keys.clone().transpose()?;
         let subscribe = SubscribeCommand {
             order: self.order,
             table: self.table,
+            keys: keys.clone(),
             ..SubscribeCommand::new(&self.pattern, self.start)
         };
-        let keys = self.keys.clone().transpose()?;
-        let command = KeySubscribeCommand { subscribe, keys };
-        command.write(&mut Vec::new())?;
+        Command::Subscribe(subscribe).write(&mut Vec::new())?;
         let pattern = Pattern::new(&self.pattern).map_err(|_| LineError::Usage("a pattern"))?;
-        Ok((pattern, command.keys))
+        Ok((pattern, keys))
     }
 }
 
@@ -184,7 +184,7 @@ pub enum SubscriptionEvent {
         logical_time: u64,
     },
     /// The next record of the subscription.
-    Record(Box<RecordLine>),
+    Record(Box<RecordDetails>),
     /// The consumer is behind the newest committed record, but still receives every record.
     Lagging {
         /// The number of records that the consumer is behind.
@@ -282,7 +282,7 @@ impl Subscription {
     pub async fn next(&mut self) -> SubscriptionEvent {
         loop {
             match self.next_detailed().await {
-                Detailed::Record(record) => return SubscriptionEvent::Record(Box::new(record.line)),
+                Detailed::Record(record) => return SubscriptionEvent::Record(record),
                 Detailed::Other(event) => return event,
                 Detailed::Live => {}
             }

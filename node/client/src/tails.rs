@@ -25,7 +25,7 @@ use self::{
     trunk::{TailChange, Trunk},
 };
 use crate::{
-    Client, DetailedPage, Inner, Read, ReadError, RecordDetails, Restart, connection_error::ConnectionError,
+    Client, Inner, Read, ReadError, ReadPage, RecordDetails, Restart, connection_error::ConnectionError,
     witness::Witness,
 };
 
@@ -132,11 +132,8 @@ impl Tails {
     }
 
     /// Reads a page. Also returns the id of the answering node's cluster, and the topic's `ORIGIN`, which changes when
-    /// the topic is recreated. An old node reports neither.
-    pub async fn page(
-        &self,
-        read: &Read,
-    ) -> Result<(DetailedPage, Option<(Arc<str>, OriginLine)>), ReadError> {
+    /// the topic is recreated.
+    pub async fn page(&self, read: &Read) -> Result<(ReadPage, Option<(Arc<str>, OriginLine)>), ReadError> {
         let (page, source) = self.client.read_with_source(read).await?;
         let origin = self.client.origin_at(&source, &read.topic).await?;
         Ok((page, source.cluster.zip(origin)))

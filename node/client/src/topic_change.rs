@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use wiber_protocol::line::{Command, Reply, TopicCommand};
 
 use crate::{
-    Client, DEFAULT_PUBLISH_DEADLINE, Inner, Setting, TopicAction, TopicOp, TopicSettings,
+    Client, DEFAULT_PUBLISH_DEADLINE, Inner, Setting, TopicAction, TopicSettings,
     attempts::{GaveUp, Idempotency, Outcome},
     link::Answer,
     refusal::explain_answer,
@@ -21,20 +21,19 @@ pub struct TopicChange {
     op: TopicAction,
     id: Option<String>,
     deadline: Duration,
-    /// A last option.
-    flag: Option<&'static str>,
+    /// See [`TopicCommand::is_flagged`].
+    is_flagged: bool,
 }
 
 impl TopicChange {
-    /// Creates a change without a fixed id: the client generates a new id for each call. `op` is a [`TopicOp`] or a
-    /// [`TopicAction`].
-    pub fn new(topic: impl Into<String>, op: impl Into<TopicAction>) -> Self {
+    /// Creates a change without a fixed id: the client generates a new id for each call.
+    pub fn new(topic: impl Into<String>, op: TopicAction) -> Self {
         Self {
             topic: topic.into(),
-            op: op.into(),
+            op,
             id: None,
             deadline: DEFAULT_PUBLISH_DEADLINE,
-            flag: None,
+            is_flagged: false,
         }
     }
 
@@ -50,7 +49,7 @@ impl TopicChange {
     /// queue.
     #[must_use]
     pub fn only_own(mut self, only_own: bool) -> Self {
-        self.flag = (only_own && matches!(self.op, TopicAction::Cancel { .. })).then_some("--own");
+        self.is_flagged = only_own && matches!(self.op, TopicAction::Cancel { .. });
         self
     }
 
@@ -58,7 +57,7 @@ impl TopicChange {
     #[must_use]
     pub fn purge_with_jobs(queue: &str) -> Self {
         Self {
-            flag: Some("--jobs"),
+            is_flagged: true,
             ..Self::new(
                 queue,
                 TopicAction::Purge {
@@ -133,7 +132,7 @@ impl From<GaveUp> for TopicError {
 impl Client {
     /// Creates a topic. Also succeeds if the topic exists with the same settings.
     pub async fn create_topic(&self, topic: &str, settings: TopicSettings) -> Result<(), TopicError> {
-        let op = TopicOp::Create {
+        let op = TopicAction::Create {
             settings,
             from_one: false,
         };
@@ -142,8 +141,11 @@ impl Client {
 
     /// Changes the given settings of a topic. Returns the number of records that the new bounds deleted at once.
     pub async fn set_topic(&self, topic: &str, settings: &[Setting]) -> Result<u64, TopicError> {
-        self.change_topic(&TopicChange::new(topic, TopicOp::Set(settings.to_vec())))
-            .await
+        self.change_topic(&TopicChange::new(
+            topic,
+            TopicAction::set(settings.iter().cloned()),
+        ))
+        .await
     }
 
     /// Deletes the records that have this `key` and an offset below `before`. Returns how many were deleted. If
@@ -155,20 +157,21 @@ impl Client {
         key: Option<&str>,
     ) -> Result<u64, TopicError> {
         let key = key.map(str::to_owned);
-        self.change_topic(&TopicChange::new(topic, TopicOp::Purge { before, key }))
+        self.change_topic(&TopicChange::new(topic, TopicAction::Purge { before, key }))
             .await
     }
 
     /// Deletes a topic with its consumer groups, and returns the number of deleted records. Also succeeds if there is
     /// no such topic.
     pub async fn delete_topic(&self, topic: &str) -> Result<u64, TopicError> {
-        self.change_topic(&TopicChange::new(topic, TopicOp::Delete)).await
+        self.change_topic(&TopicChange::new(topic, TopicAction::Delete))
+            .await
     }
 
     /// Deletes a delayed message before it is delivered.
     pub async fn cancel(&self, topic: &str, message_id: &str) -> Result<(), TopicError> {
         let id = message_id.to_owned();
-        self.change_topic(&TopicChange::new(topic, TopicOp::Cancel { id }))
+        self.change_topic(&TopicChange::new(topic, TopicAction::Cancel { id }))
             .await
             .map(drop)
     }
@@ -181,25 +184,13 @@ impl Client {
             topic: &change.topic,
             op: change.op.clone(),
             id: Some(&id),
+            is_flagged: change.is_flagged,
         });
         let mut line = Vec::new();
         command
             .write(&mut line)
             .map_err(|error| TopicError::Rejected(error.to_string()))?;
         let judge = |answer: &Answer, may_be_made| self.inner.judge_change(&answer.reply, may_be_made);
-        if let Some(flag) = change.flag {
-            let flagged = [line.trim_ascii_end(), b" ", flag.as_bytes(), b"\n"].concat();
-            match self
-                .inner
-                .retry_until(&flagged.into(), Idempotency::Idempotent, until, judge)
-                .await?
-            {
-                // The command is valid, so a usage error means that the node is too old for the option. Send the change
-                // again without the option.
-                Err(TopicError::Rejected(reason)) if reason.starts_with("ERR usage") => {}
-                answer => return answer,
-            }
-        }
         self.inner
             .retry_until(&line.into(), Idempotency::Idempotent, until, judge)
             .await?

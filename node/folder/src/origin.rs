@@ -13,8 +13,7 @@ use std::{
 
 use anyhow::bail;
 use serde::{Deserialize, Serialize};
-use wiber_protocol::address::host_and_port;
-use wiber_protocol::config::ClusterConfig;
+use wiber_protocol::{address::host_and_port, config::ClusterConfig};
 
 use crate::{
     atomic_file::{AtomicFiles as _, OsFiles},

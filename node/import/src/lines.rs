@@ -4,10 +4,10 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use serde::{Deserialize, Deserializer, de::DeserializeOwned, de::Error as _};
 use serde_json::Value;
 use wiber_protocol::chat::{
+    calls::parse_arguments,
     data::Data,
     labels::Json,
     raw::RawJson,
-    requests::parse_arguments,
     rooms::{History, RightSet},
 };
 

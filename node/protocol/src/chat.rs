@@ -16,6 +16,5 @@ pub mod op;
 pub mod people;
 pub mod portable;
 pub mod raw;
-pub mod requests;
 pub mod rooms;
 pub mod update;

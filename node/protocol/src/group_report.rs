@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::group_op::{nats_consumer, nats_group};
 use crate::{
     jobs::JobCounts,
-    line::{GroupDetails, GroupLine},
+    line::GroupDetails,
     progress::{Harm, Progress},
     text::hide,
     work::GroupConfig,
@@ -59,7 +59,7 @@ pub struct RecordTime {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupSummary {
     #[serde(flatten)]
-    pub line: GroupLine,
+    pub line: GroupDetails,
     #[serde(default)]
     pub paused: bool,
     /// `null` from older nodes, and in the first seconds after a node's start.
@@ -98,34 +98,31 @@ impl GroupSummary {
     }
 }
 
-impl From<GroupLine> for GroupSummary {
-    fn from(line: GroupLine) -> Self {
-        Self {
-            line,
-            ..Self::default()
-        }
-    }
-}
-
 impl From<GroupDetails> for GroupSummary {
-    fn from(details: GroupDetails) -> Self {
+    fn from(line: GroupDetails) -> Self {
         Self {
-            paused: details.paused,
-            ..details.line.into()
+            paused: line.paused,
+            // The JSON must have the key `paused` only once.
+            line: GroupDetails {
+                paused: false,
+                counts: None,
+                ..line
+            },
+            progress: None,
         }
     }
 }
 
 impl Deref for GroupSummary {
-    type Target = GroupLine;
+    type Target = GroupDetails;
 
-    fn deref(&self) -> &GroupLine {
+    fn deref(&self) -> &GroupDetails {
         &self.line
     }
 }
 
 impl DerefMut for GroupSummary {
-    fn deref_mut(&mut self) -> &mut GroupLine {
+    fn deref_mut(&mut self) -> &mut GroupDetails {
         &mut self.line
     }
 }

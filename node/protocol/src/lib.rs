@@ -61,5 +61,3 @@ pub fn version_line(commit: &str) -> String {
 }
 
 pub use self::{line::gateway, stream_op::import};
-// Released paths.
-pub use crate::chat::{call_lines, calls, conversation, op as chat_op, people, rooms};

@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 
 mod command;
 mod error;
-mod group_details;
 pub(crate) mod headers;
 mod http;
 mod input_limits;
@@ -25,16 +24,15 @@ mod record_details;
 mod record_line;
 mod reply;
 mod splitter;
-mod topic_details;
 mod work_reply;
 
 pub use command::gateway;
 pub(crate) use command::words;
 pub use command::{
-    Command, CommandError, KeySubscribeCommand, Keys, Membership, PublishCommand, PublishError,
-    PublishOptions, ReadCommand, ReadSelect, ReadStart, ReceiptCommand, StopCommand, SubscribeCommand,
-    SubscribeStart, TopicCommand, WorkCommand, WorkRequest, check_group, check_headers, check_id, check_key,
-    check_message, check_pattern, check_setting, check_topic, decode_header, parse_seconds,
+    Command, CommandError, Keys, Membership, PublishCommand, PublishError, PublishOptions, ReadCommand,
+    ReadSelect, ReadStart, ReceiptCommand, StopCommand, SubscribeCommand, SubscribeStart, TopicCommand,
+    WorkCommand, WorkRequest, check_group, check_headers, check_id, check_key, check_message, check_pattern,
+    check_setting, check_topic, decode_header, parse_seconds,
 };
 pub use command::{
     ConnectionCommand, Crashed, DoneCommand, FailCommand, GroupName, JobReply, JobRequest, JobWrite,
@@ -43,29 +41,20 @@ pub use command::{
 pub use command::{
     QueueScheduleCommand, ScheduleCommand, ScheduleReply, check_listed_schedule_name, check_schedule_name,
 };
-pub use group_details::GroupDetails;
 pub use http::looks_like_http;
 pub use input_limits::InputLimits;
-pub use listing::{GroupLine, TopicLine};
+pub use listing::{GroupDetails, TopicDetails};
 pub use nodes::NodesLine;
 pub use origin::OriginLine;
 pub use read_json::ReadJson;
-pub use record_details::{RecordDetails, add_access_index};
+pub use record_details::{RecordDetails, RecordLineError, add_access_index};
 use record_line::Seconds;
-pub use record_line::{CLOCK_TYPE, HandedOut, RecordLine, RecordLineError, RecordView};
+pub use record_line::{CLOCK_TYPE, HandedOut, RecordView};
 pub use reply::{Ended, Reply};
 pub use splitter::{Line, LineSplitter};
-pub use topic_details::TopicDetails;
 pub use work_reply::{WorkRefusal, WorkReply};
 
 pub use self::error::LineError;
-// Released paths.
-pub use crate::chat::{
-    conversation,
-    list_lines::{ConversationCommand, ConversationQuery, ConversationReply, check_participant},
-    people,
-};
-
 /// Maximum length of a command line in bytes, without its `\n`. This is the length of the longest message, plus 4,096
 /// bytes for the verb, the topic and the id. See [`InputLimits`] for larger messages.
 pub const MAX_LINE_BYTES: usize = crate::record::MAX_BODY_BYTES + 4096;

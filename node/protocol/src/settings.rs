@@ -38,7 +38,7 @@ pub use self::{
     group::{GroupChanges, GroupConfig, GroupPolicy},
     kind::{ALL_KEYS, Kind, Unit},
     lane::{LaneChanges, LaneConfig, LanePolicy},
-    topic::{TopicChanges, TopicPolicy},
+    topic::{TopicChanges, TopicSettings},
     values::*,
 };
 use crate::codec::{DecodeError, Reader, put_varint};
@@ -126,6 +126,6 @@ pub(crate) const fn newest_format() -> u32 {
     table::newest_format(
         GroupPolicy::FIELDS,
         6,
-        table::newest_format(TopicPolicy::FIELDS, 7, TAGGED_FORMAT),
+        table::newest_format(TopicSettings::FIELDS, 7, TAGGED_FORMAT),
     )
 }

@@ -12,9 +12,6 @@ mod timing;
 use bytes::Bytes;
 
 use self::import::{IMPORT_FORMAT, ImportOp, Imported};
-/// The name of [`LeaderTaskKind`] in earlier releases.
-#[doc(hidden)]
-pub use self::timing::LeaderTaskKind as DutyKind;
 pub use self::timing::{Fulfilment, LeaderTaskKind, Life, Timing};
 use crate::{
     pattern::Pattern,

@@ -9,17 +9,13 @@
 //!      cancel    id bytes
 //! ```
 
-mod compat;
+mod setting;
 
-pub use self::compat::{Setting, TopicOp, TopicSettings};
-use crate::{
-    codec::Compact,
-    settings::{TopicPolicy, Values},
-    wire, wire_with,
-};
+pub use self::setting::Setting;
+use crate::{codec::Compact, settings::Values, wire, wire_with};
 pub use crate::{
     pattern::CONVERSATION_PREFIX,
-    settings::{Discard, MAX_DESCRIPTION_BYTES},
+    settings::{Discard, MAX_DESCRIPTION_BYTES, TopicSettings},
 };
 
 /// A change to a topic.
@@ -27,7 +23,7 @@ pub use crate::{
 pub enum TopicAction {
     /// Creates the topic. If a topic of this name was deleted recently, the new offsets continue after the old ones,
     /// unless `from_one` is set.
-    Create { settings: TopicPolicy, from_one: bool },
+    Create { settings: TopicSettings, from_one: bool },
     /// Changes the named settings and leaves the others.
     Set(Values),
     /// Deletes the topic with its records, delayed records and consumer groups.
@@ -76,4 +72,4 @@ wire! { Compact:
         4 => Cancel { id },
     }
 }
-wire_with! { TopicSettingsStyle, Values, |values, out| values.put(out), |reader, _| Self::read(TopicPolicy::FIELDS, reader) }
+wire_with! { TopicSettingsStyle, Values, |values, out| values.put(out), |reader, _| Self::read(TopicSettings::FIELDS, reader) }

@@ -263,13 +263,6 @@ async fn forward_to_leader(
             _ => ForwardResult::Lost,
         },
         Err(_) => ForwardResult::Lost,
-        Ok((StatusCode::NOT_FOUND, body)) if body.is_empty() => {
-            let reason = format!(
-                "{} leads and runs an older version, which cannot change the members: upgrade it first",
-                leader.id
-            );
-            ForwardResult::Answered(refuse(StatusCode::CONFLICT, &reason))
-        }
         Ok((status, body)) => {
             let json = [(header::CONTENT_TYPE, "application/json")];
             ForwardResult::Answered((status, json, body).into_response())

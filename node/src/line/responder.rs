@@ -25,10 +25,7 @@ use wiber_protocol::{
     chat::{list_lines::ConversationCommand, people::PeopleCommand},
     clients::MAX_LISTED_SUBSCRIPTIONS,
     gateway::Refusing,
-    line::{
-        Command, GroupDetails, JobRequest, JobsCommand, KeySubscribeCommand, Reply, ScheduleCommand,
-        TopicDetails, WorkReply,
-    },
+    line::{Command, GroupDetails, JobRequest, JobsCommand, Reply, ScheduleCommand, TopicDetails, WorkReply},
     pattern::Pattern,
     position::PositionCommand,
     revocation::ConnectionName,
@@ -40,7 +37,6 @@ use super::{
     pages::{Pages, QueuedPage, RecordFormat},
     refusals,
     subscription::Sent,
-    verbs::{self, Request},
 };
 use crate::{
     rare::poll_only_when_woken,
@@ -74,7 +70,7 @@ pub(super) enum PendingReply {
     Pull(Box<(BegunPull, u64)>),
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
-    Call(Box<wiber_protocol::chat::requests::Request>),
+    Call(Box<wiber_protocol::chat::calls::Request>),
     Refusing(Refusing),
     Position(Box<PositionCommand>),
     Jobs(Box<JobsCommand>),
@@ -288,15 +284,7 @@ impl Responder<'_> {
     ) -> Result<(), Disconnected> {
         let session = self.session;
         let parsed = |pattern: Option<&str>| pattern.and_then(|pattern| Pattern::new(pattern).ok());
-        let command = match verbs::parse(line) {
-            Ok(Request::Command(command)) => command,
-            Ok(Request::ReadBefore(read, before)) => return Box::pin(self.read(&read, before)).await,
-            Ok(Request::Subscribe(command, deletions)) => {
-                self.await_member_changes().await?;
-                return self.subscribe(&command, deletions).await;
-            }
-            _ => unreachable!("the reader passes only these requests as lines"),
-        };
+        let command = Command::parse(line).expect("the reader has parsed the line");
         if !matches!(command, Command::Ping | Command::Nack { .. }) {
             self.await_member_changes().await?;
         }
@@ -306,14 +294,10 @@ impl Responder<'_> {
             Command::Subscribe(subscribe) if let Some(member) = subscribe.group => {
                 self.subscribe_group(&subscribe, member).await?;
             }
-            Command::Subscribe(subscribe) => {
-                let keys = None;
-                self.subscribe(&KeySubscribeCommand { subscribe, keys }, false)
-                    .await?;
-            }
+            Command::Subscribe(subscribe) => self.subscribe(&subscribe).await?,
             Command::Unsub { pattern } => self.unsub(pattern).await?,
             Command::History { topic, count } => self.history(topic, count).await?,
-            Command::Read(read) => self.read(&read, u64::MAX).await?,
+            Command::Read(read) => self.read(&read).await?,
             Command::Nack { topic, group, offset } => self.nack(topic, group, offset),
             Command::Work(work) => Box::pin(self.answer_work_request(work, deliveries)).await?,
             Command::Groups { pattern } => {
@@ -347,14 +331,7 @@ impl Responder<'_> {
                 Ok(nodes) => nodes.write(&mut self.out),
                 Err(error) => refusals::write_access_error(error, &mut self.out),
             },
-            Command::Pub { .. }
-            | Command::Publish(_)
-            | Command::Batch { .. }
-            | Command::Topic(_)
-            | Command::Ack { .. }
-            | Command::DeleteGroup { .. }
-            | Command::SeekGroup { .. }
-            | Command::Quit => unreachable!("the reader handles this command"),
+            _ => unreachable!("the reader handles this command"),
         }
         Ok(())
     }

@@ -85,7 +85,7 @@ impl<'a> Command<'a> {
                 Self::Mark(op)
             }
             _ if let Some(ChatOp::Change(change)) = extras.chat_op.as_deref() => Self::Chat(change),
-            _ if let Some(update) = &extras.chat_update => Self::Update(update),
+            _ if let Some(ChatOp::Update(update)) = extras.chat_op.as_deref() => Self::Update(update),
             _ if extras.releases.is_some() => Self::Release,
             _ => match extras.job_op.as_deref() {
                 Some(JobOp::Note { queue, .. }) => Self::Note { queue },

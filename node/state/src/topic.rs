@@ -22,7 +22,7 @@ mod walk;
 
 use std::{collections::VecDeque, ops::Range};
 
-use wiber_protocol::settings::TopicPolicy;
+use wiber_protocol::settings::TopicSettings;
 
 use self::{amendments::Amendments, chat::Participants, lookup::CopiedRun};
 pub use self::{
@@ -39,7 +39,7 @@ pub(super) use self::{
 use super::{RowTable, extent::Run};
 use crate::{Invariant, invariant::CheckResult};
 
-const DEFAULT_SETTINGS: &TopicPolicy = &TopicPolicy::DEFAULT;
+const DEFAULT_SETTINGS: &TopicSettings = &TopicSettings::DEFAULT;
 
 /// The state of one topic.
 #[derive(Clone, Debug, Default)]
@@ -84,7 +84,7 @@ pub struct Topic {
 #[derive(Clone, Debug, Default)]
 struct RareFields {
     /// The topic's settings, or `None` if they equal the defaults.
-    settings: Option<Box<TopicPolicy>>,
+    settings: Option<Box<TopicSettings>>,
     table: Option<Box<RowTable>>,
     ends: Option<Box<DeletionCounts>>,
     /// The locations of the copies that log cleaning has made, oldest first. Covers only records that have neither a
@@ -132,12 +132,12 @@ impl Topic {
     }
 
     /// Returns the settings. A topic without settings follows the cluster's `retention`.
-    pub fn settings(&self) -> Option<&TopicPolicy> {
+    pub fn settings(&self) -> Option<&TopicSettings> {
         self.has_settings.then(|| self.effective_settings())
     }
 
     /// Returns the settings, or the default for a topic without settings.
-    pub(super) fn effective_settings(&self) -> &TopicPolicy {
+    pub(super) fn effective_settings(&self) -> &TopicSettings {
         let own = self.rare.as_ref().and_then(|rare| rare.settings.as_deref());
         own.unwrap_or(DEFAULT_SETTINGS)
     }

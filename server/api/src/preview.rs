@@ -3,7 +3,7 @@
 use std::{borrow::Cow, fmt::Write as _, ops::Range};
 
 use serde::{Deserialize, Serialize};
-use wiber_protocol::line::{Consistency, RecordDetails, RecordLine};
+use wiber_protocol::line::{Consistency, RecordDetails};
 
 /// A preview shows at most this many bytes of the body. The same limit applies separately to the headers.
 pub const PREVIEW_BYTES: usize = 400;
@@ -214,7 +214,7 @@ fn fold_case(text: &str) -> String {
         .collect()
 }
 
-pub fn is_binary(record: &RecordLine) -> bool {
+pub fn is_binary(record: &RecordDetails) -> bool {
     record.data.is_some() || record.text.bytes().any(|byte| matches!(byte, 0..=6 | 14..=26))
 }
 

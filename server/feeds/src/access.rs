@@ -190,7 +190,7 @@ mod tests {
 
     fn record(offset: u64, log_index: u64, access_index: u64) -> RecordDetails {
         let mut record = RecordDetails::default();
-        (record.line.offset, record.line.log_index, record.access_index) = (offset, log_index, access_index);
+        (record.offset, record.log_index, record.access_index) = (offset, log_index, access_index);
         record
     }
 

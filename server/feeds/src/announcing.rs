@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use wiber_client::{Client, QueueChanges, WorkError, calls::CallError};
-use wiber_protocol::chat::{
-    calls::{Call, Declined},
-    requests::{Request, Response},
-};
+use wiber_protocol::chat::calls::{Declined, Request, Response};
 
 /// The pause after some jobs were added, so that the next ones share a commit.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
@@ -22,10 +19,10 @@ async fn announce(client: &Client, queue: &str, limit: u64, with_events: bool) -
     let request = if with_events {
         Request::AnnounceEvents { queue, limit }
     } else {
-        Call::Announce { queue, limit }.into()
+        Request::Announce { queue, limit }
     };
     let until = Instant::now() + CALL_TIMEOUT;
-    Ok(Box::pin(client.request_chat(request, until, &mut 0, Response::changed)).await?)
+    Box::pin(client.call(request, until, &mut 0, Response::changed)).await
 }
 
 /// Calls `tell` with the result of each attempt. After the first `Ok`, the queue has its position. Never returns.
@@ -44,8 +41,8 @@ pub async fn announce_messages(
                 Err(WorkError::Unknown(reason) | WorkError::Unavailable(reason)) => {
                     result = Err(CallError::Unavailable(reason));
                 }
-                Err(WorkError::Rejected(line)) => result = Err(CallError::Rejected(line)),
-                Err(error) => result = Err(CallError::Rejected(format!("cannot declare the queue: {error}"))),
+                Err(WorkError::Rejected(line)) => result = Err(CallError::rejected(line)),
+                Err(error) => result = Err(CallError::rejected(format!("cannot declare the queue: {error}"))),
             }
         }
         let pause;

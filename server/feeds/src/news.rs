@@ -10,8 +10,8 @@ use wiber_client::{
     witness::{Audit, AuditStep, Witness},
 };
 use wiber_protocol::chat::{
+    calls::{Request, Response, UnreadQuery},
     conversation::MAX_AT_ONCE,
-    requests::{Request, Response, UnreadQuery},
 };
 
 use crate::room_news::{Counted, NewsPage};
@@ -22,10 +22,6 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 const COUNT_TIMEOUT: Duration = Duration::from_millis(1_500);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly every event is a page, and none is stored"
-)]
 pub enum NewsEvent {
     Page(NewsPage),
     /// A request has failed, and is repeated.
@@ -48,8 +44,7 @@ async fn add_counts(
         && !queries.is_empty()
     {
         let ask = async |query: &UnreadQuery| {
-            Box::pin(client.request_chat(Request::Unread(query.clone()), until, &mut 0, Response::unread))
-                .await
+            Box::pin(client.call(Request::Unread(query.clone()), until, &mut 0, Response::unread)).await
         };
         let answers = match try_join_all(queries.iter().map(&ask)).await {
             Ok(answers) => answers,
@@ -100,10 +95,7 @@ pub async fn follow_news(
                 if let Some(pause) = pause {
                     sleep(pause).await;
                 }
-                let mut page = client
-                    .next_labelled_changes(&mut cursor, &has_users)
-                    .await?
-                    .into();
+                let mut page = client.next_changes(&mut cursor, &has_users).await?.into();
                 add_counts(client, &mut page, &uncounted).await;
                 Ok(page)
             });

@@ -11,10 +11,10 @@ use std::{
 };
 
 use wiber_protocol::chat::{
+    calls::UnreadQuery,
     conversation::Conversation,
     labels::Settings,
     people::{News, NewsKind},
-    requests::UnreadQuery,
     rooms::{Participation, Right, RoomChange, RoomEvent, RoomSummary},
 };
 
@@ -354,7 +354,6 @@ impl RoomRows {
 mod tests {
     use wiber_protocol::chat::{
         calls::Changes,
-        requests::LabelledChanges,
         rooms::{Grant, Tally},
     };
 
@@ -419,17 +418,14 @@ mod tests {
             ..Changes::default()
         };
         let mut told = Vec::new();
-        rows.apply(
-            &LabelledChanges::from(page).into(),
-            |person, RoomNews { news, row, .. }| {
-                told.push(format!(
-                    "{person} {:?} {} {:?}",
-                    news.kind,
-                    news.offset,
-                    row.map(|row| row.unread)
-                ));
-            },
-        );
+        rows.apply(&page.into(), |person, RoomNews { news, row, .. }| {
+            told.push(format!(
+                "{person} {:?} {} {:?}",
+                news.kind,
+                news.offset,
+                row.map(|row| row.unread)
+            ));
+        });
         let expected = [
             "stays Message 1 Some(2)",
             "leaves Left 1 None",

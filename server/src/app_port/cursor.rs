@@ -104,12 +104,8 @@ impl Cursor {
                 }
             }
         };
-        if record.line.offset <= self.following.end {
-            let until = account.spend(
-                WaitingRateLimit::Records,
-                size_of_body(&record.line),
-                Instant::now(),
-            );
+        if record.offset <= self.following.end {
+            let until = account.spend(WaitingRateLimit::Records, size_of_body(&record), Instant::now());
             self.pause = until.map(|until| Box::pin(sleep_until(until + PAUSE_STEP)));
         }
         let encoding = match codec {
@@ -118,8 +114,8 @@ impl Cursor {
         };
         Poll::Ready(Ok(record.encoded(encoding, |record| {
             codec.encode(&Reply::push(
-                &record.line.topic,
-                PushEvent::Pub(publication(codec, &record.line)),
+                &record.topic,
+                PushEvent::Pub(publication(codec, record)),
             ))
         })))
     }
@@ -135,7 +131,7 @@ impl Cursor {
                 Some(Event::Notice(_)) | None => return Poll::Ready(Err(Stop::LostPosition)),
             }
         };
-        let (origin, log_index) = (&mut self.following.epoch.origin, record.line.log_index);
+        let (origin, log_index) = (&mut self.following.epoch.origin, record.log_index);
         match *origin {
             // The topic's first record: any topic that is created after it is another one.
             Origin::Absent(absence) if absence.log_index < log_index => *origin = Origin::Created(log_index),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use wiber_client::RecordLine;
+use wiber_client::RecordDetails;
 use wiber_protocol::chat::{
     calls::StoredMessage,
     data::{BASE64_ENCODING, Data, InvalidData},
@@ -31,7 +31,7 @@ pub(super) fn data_for_client(codec: Codec, data: &Data) -> Vec<u8> {
 
 /// Converts a record to the form that users receive. It omits the record's key and all headers but the sender, which
 /// are for the backend only.
-pub(super) fn publication(codec: Codec, record: &RecordLine) -> Publication {
+pub(super) fn publication(codec: Codec, record: &RecordDetails) -> Publication {
     let body = record.body().unwrap_or_else(|error| {
         tracing::error!(%error, record.topic, record.offset, "delivering a record as the text that its node has sent");
         record.text.clone().into()

@@ -6,7 +6,10 @@ use std::borrow::Cow;
 
 use wiber_client::witness::NOT_CURRENT;
 use wiber_feeds::LostAccess;
-use wiber_protocol::{chat::data::InvalidData, line::LineError};
+use wiber_protocol::{
+    chat::{calls::Unfit, data::InvalidData},
+    line::LineError,
+};
 
 use crate::app_figures::Cause;
 
@@ -27,6 +30,16 @@ pub(super) struct Refusal {
 impl From<InvalidData> for Refusal {
     fn from(error: InvalidData) -> Self {
         Self::bad_request(&error.to_string())
+    }
+}
+
+impl From<Unfit> for Refusal {
+    fn from(unfit: Unfit) -> Self {
+        match unfit {
+            Unfit::Arguments(reason) => Self::bad_request(&reason),
+            Unfit::Denied => Self::DENIED,
+            Unfit::Unsorted => Self::UNSORTED_CONVERSATION,
+        }
     }
 }
 

@@ -12,20 +12,6 @@ use wiber_protocol::chat::{
     rooms::is_open_to_users,
 };
 
-/// The calls that a user may make only if the token's claim `calls` names them.
-pub(super) const GUARDED_CALLS: [&str; 10] = [
-    "participants",
-    "leave",
-    "block",
-    "unblock",
-    "delete",
-    "edit",
-    "react",
-    "set",
-    "blocks",
-    "report",
-];
-
 /// One item of the list `caps` in a user's JWT: some channels, and what the user may do in them.
 #[derive(Debug, Deserialize)]
 pub(super) struct Capability {
@@ -66,7 +52,7 @@ impl Capability {
 #[derive(Debug, Default)]
 pub(super) struct Rights {
     pub has_conversations: bool,
-    /// Those of [`GUARDED_CALLS`] that the token names.
+    /// The calls that need a claim, and that the token names.
     pub calls: Vec<&'static str>,
     /// The capabilities from the token's claim `caps`. The first one that matches a channel decides, as in Centrifugo.
     caps: Vec<Capability>,

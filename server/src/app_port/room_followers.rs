@@ -8,7 +8,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use wiber_feeds::{NewsPage, RoomNews, RoomRows};
-use wiber_protocol::chat::{labels::PersonalRows, requests::UnreadQuery};
+use wiber_protocol::chat::{calls::UnreadQuery, labels::PersonalRows};
 
 use super::news::{PersonalNews, tell_of_conversations};
 

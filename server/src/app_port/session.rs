@@ -24,7 +24,7 @@ use super::{
     publication::{data_from_client, stored_publication},
     refusal::Refusal,
     roster::{RegisteredSocket, client_info},
-    store::{Channel, SendOptions},
+    store::Channel,
     user::User,
     wakeups::Wakeups,
     wire::{
@@ -143,14 +143,8 @@ impl Session {
                 ));
             }
             Request::Publish(publish) => {
-                self.send(
-                    user,
-                    &publish.channel,
-                    SendOptions::default(),
-                    &data_from_client(self.mailbox.codec, &publish.data)?,
-                    turn,
-                )
-                .await?;
+                let data = data_from_client(self.mailbox.codec, &publish.data)?;
+                store.publish(user, publish.channel, data, turn).await?;
                 Answer::Publish(Empty {})
             }
             Request::Presence(asked) => {

@@ -1,6 +1,7 @@
 //! The app port's only access to the cluster. **Each method takes the user**, and first checks that user's limits and
-//! rights.
+//! rights. For a call, [`admit_call`] does that.
 
+mod calls;
 mod checking;
 mod headroom;
 mod health;
@@ -16,23 +17,23 @@ use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::{Instant, timeout},
 };
-use wiber_client::{Client, calls::RequestError};
+use wiber_client::{Client, calls::CallError};
 use wiber_net::accept::LogInterval;
 use wiber_protocol::chat::{
-    calls::{Call, Caller, Declined, Reply},
-    conversation::sorted_topic,
+    calls::{self as chat_calls, Caller, Declined, Request, Response, Typing},
+    data::InvalidData,
+    labels::Json,
     op::ChatRefusal,
-    requests::{self, Request, Response},
-    rooms::check_room,
+    portable::{NotPortable, check_portable},
 };
 
+pub(super) use self::{
+    calls::admit_call,
+    reading::{Following, OpenedBy, size_of_body},
+};
 use self::{
     headroom::{FreeCapacity, Headroom},
     health::Failures,
-};
-pub(super) use self::{
-    reading::{Following, OpenedBy, size_of_body},
-    writing::SendOptions,
 };
 use super::{
     check::Check, limits::RefusingRateLimit, refusal::Refusal, rights::Right, room_followers::RoomFollowers,
@@ -56,6 +57,7 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(3_500);
 const MAX_PRESENCE_BYTES: usize = 512 << 10;
 /// The bytes that one client takes up in a channel's presence list, not counting its name and `info`.
 const CLIENT_BYTES: usize = 100;
+const MAX_TYPING_BYTES: usize = 1 << 10;
 
 /// A channel in a request that the gateway serves by itself.
 #[derive(Clone, Copy)]
@@ -160,8 +162,7 @@ impl Store {
         user: &User,
         channel: Channel<'_>,
     ) -> Result<Vec<Arc<SocketIdentity>>, Refusal> {
-        self.authorize(user, RefusingRateLimit::Reads, Right::Presence, channel)
-            .await?;
+        self.authorize_presence(user, channel).await?;
         let present = self.people.presence(channel.name);
         let size = |who: &Arc<SocketIdentity>| {
             CLIENT_BYTES + who.user.len() + who.info.as_ref().map_or(0, String::len)
@@ -185,28 +186,40 @@ impl Store {
         user: &User,
         channel: Channel<'_>,
     ) -> Result<[usize; 2], Refusal> {
-        self.authorize(user, RefusingRateLimit::Reads, Right::Presence, channel)
-            .await?;
+        self.authorize_presence(user, channel).await?;
         Ok(self.people.presence_counts(channel.name))
     }
 
-    pub(super) async fn typing(&self, user: &User, channel: Channel<'_>, json: &str) -> Result<(), Refusal> {
-        self.authorize(user, RefusingRateLimit::Typing, Right::Publish, channel)
-            .await?;
+    /// `is_plain` is as in [`Channel`].
+    pub(super) async fn typing(&self, user: &User, typing: Typing, is_plain: bool) -> Result<(), Refusal> {
+        let bytes = typing.data.as_ref().map_or(0, Json::counted_bytes);
+        let json = typing.data.as_ref().map_or("{}", Json::as_str);
+        let portable = check_portable(json.as_bytes());
+        if portable == Err(NotPortable::KeyTwice) {
+            return Err(InvalidData::KeyTwice.into());
+        } else if bytes > MAX_TYPING_BYTES || portable.is_err() {
+            return Err(Refusal::over_limit(
+                Cause::Size,
+                "`data` has at most 1024 bytes and 64 levels",
+            ));
+        }
+        let channel = Channel {
+            name: &typing.channel,
+            is_plain,
+        };
+        self.authorize(typing.caller, Right::Publish, channel).await?;
         self.people.typing(channel.name, &user.who(), json);
         Ok(())
     }
 
+    async fn authorize_presence(&self, user: &User, channel: Channel<'_>) -> Result<(), Refusal> {
+        user.try_consume(RefusingRateLimit::Reads)?;
+        let caller = caller(user, Right::Presence, channel.name)?;
+        self.authorize(caller, Right::Presence, channel).await
+    }
+
     /// Checks a request that the gateway serves by itself.
-    async fn authorize(
-        &self,
-        user: &User,
-        rate: RefusingRateLimit,
-        right: Right,
-        channel: Channel<'_>,
-    ) -> Result<(), Refusal> {
-        user.try_consume(rate)?;
-        let caller = caller(user, right, channel.name)?;
+    async fn authorize(&self, caller: Caller, right: Right, channel: Channel<'_>) -> Result<(), Refusal> {
         if channel.is_plain {
             return caller.is_granted.then_some(()).ok_or(Refusal::DENIED);
         }
@@ -226,17 +239,6 @@ impl Store {
         })
     }
 
-    async fn call<T>(
-        &self,
-        call: Call,
-        began: Instant,
-        cost: &mut u64,
-        pick: fn(Reply) -> Option<T>,
-    ) -> Result<T, Refusal> {
-        self.request(call.into(), began, cost, |response| pick(response.reply()?))
-            .await
-    }
-
     async fn request<T>(
         &self,
         request: Request,
@@ -245,18 +247,14 @@ impl Store {
         pick: impl FnOnce(Response) -> Option<T>,
     ) -> Result<T, Refusal> {
         let _place = self.place_for_call(request.is_change()).await?;
-        let result = Box::pin(
-            self.client
-                .request_chat(request, began + CALL_TIMEOUT, cost, pick),
-        )
-        .await;
+        let result = Box::pin(self.client.call(request, began + CALL_TIMEOUT, cost, pick)).await;
         result.map_err(|error| self.call_refusal(&error))
     }
 
     /// Translates the failure of a request. It is temporary if the cluster lacks room or refuses the gateway's password,
     /// because the same request succeeds once that has passed.
-    fn call_refusal(&self, error: &RequestError) -> Refusal {
-        use requests::Cause as Why;
+    fn call_refusal(&self, error: &CallError) -> Refusal {
+        use chat_calls::Cause as Why;
         let refusal = match error.cause() {
             Some(Why::Declined(cause)) => return self.declined(cause),
             Some(Why::IdConflict) => return Refusal::bad_request("this `id` was used for another message"),
@@ -315,15 +313,6 @@ fn refused_by_cluster() -> Refusal {
     Refusal::not_available("the cluster refuses this; the gateway's log says why")
 }
 
-/// Checks the user's tokens, and refuses the request if no room can have this name. Only the nodes know whether the channel
-/// is a room or a queue.
 fn caller(user: &User, right: Right, channel: &str) -> Result<Caller, Refusal> {
-    let is_granted = user.may(right, channel);
-    if is_granted || check_room(channel).is_ok() {
-        return Ok(Caller {
-            person: user.name().to_owned(),
-            is_granted,
-        });
-    }
-    Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED_CONVERSATION))
+    Ok(Caller::for_user(user.name(), channel, user.may(right, channel))?)
 }

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use wiber_protocol::chat::{
-    conversation::check_person, labels::Json, portable::check_portable, raw::RawJson,
+    calls::Call, conversation::check_person, labels::Json, portable::check_portable, raw::RawJson,
 };
 
 use super::{
     keys::Keys,
     refusal::Refusal,
-    rights::{Capability, GUARDED_CALLS, RightSet},
+    rights::{Capability, RightSet},
     warnings::{refuse_signed, tell_of_refused_token, warn_once},
 };
 
@@ -235,26 +235,26 @@ impl Claims {
             .is_none_or(|named| named.is_empty() || named == id)
     }
 
-    /// Returns those of [`GUARDED_CALLS`] that the claim `calls` names.
+    /// Returns the calls that need the claim `calls`, and that it names.
     pub(super) fn calls(&self) -> Vec<&'static str> {
         let Some(claim) = &self.calls else {
             return Vec::new();
         };
+        let guarded: Vec<&str> = Call::of_users()
+            .filter(|(_, rules)| rules.needs_claim)
+            .map(|(call, _)| call.name)
+            .collect();
         let names = claim.as_array().map_or(&[][..], Vec::as_slice);
-        if !claim.is_array()
-            || names
-                .iter()
-                .any(|name| GUARDED_CALLS.iter().all(|known| name != known))
-        {
+        if !claim.is_array() || names.iter().any(|name| guarded.iter().all(|known| name != known)) {
             warn_once(
                 "unknown call",
                 format_args!(
                     "a token's claim `calls` must be a list of {}; ignoring the rest",
-                    GUARDED_CALLS.join(", ")
+                    guarded.join(", ")
                 ),
             );
         }
-        GUARDED_CALLS
+        guarded
             .into_iter()
             .filter(|known| names.iter().any(|name| name == known))
             .collect()

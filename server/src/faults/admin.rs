@@ -73,9 +73,6 @@ async fn post<T: DeserializeOwned>(
             "{id} rejected the {what}: {}",
             text.trim()
         ))),
-        StatusCode::NOT_FOUND => Err(ServiceError::Unavailable(format!(
-            "{id} runs an older version than this gateway, without support for {what}s."
-        ))),
         other => Err(ServiceError::Unavailable(format!("{id} answered {other}."))),
     }
 }

@@ -166,15 +166,15 @@ impl Stage {
     pub(super) async fn create_topic(&self) -> anyhow::Result<()> {
         let (client, topic) = (&self.client, &self.topic);
         for old in client
-            .topics_page_detailed(Some("scene.*"), None, MAX_LEFTOVER_TOPICS)
+            .topics_page(Some("scene.*"), None, MAX_LEFTOVER_TOPICS)
             .await?
         {
             if old
                 .settings
                 .is_some_and(|settings| settings.description == SCENE_TOPIC_DESCRIPTION)
-                && is_left_over(&old.line.topic)
+                && is_left_over(&old.topic)
             {
-                client.delete_topic(&old.line.topic).await?;
+                client.delete_topic(&old.topic).await?;
             }
         }
         ensure!(

@@ -18,16 +18,16 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use url::form_urlencoded;
 use wiber_api::role::UserRole;
+use wiber_protocol::chat::calls::Role;
 use wiber_telemetry::audit::{Actor, Audit, Entry, Outcome, PERIOD, format_fields, format_json_fields};
 
+use super::chat::call_at;
 use crate::openapi::Route;
 
 /// The paths that are not audited, because a POST to them is routine traffic: a publish, a read, a login, or an answer
 /// or signal for a job.
 const UNAUDITED_PATHS: &[&str] = &[
     "/api/batch",
-    "/api/chat/react",
-    "/api/chat/set",
     "/api/conversations/messages",
     "/api/conversations/read",
     "/api/events/{pattern}/ticket",
@@ -104,8 +104,9 @@ impl AuditConfig {
         let changes = |route: &&Route| {
             let (method, path) =
                 (route.rest.as_ref()).map_or((&route.method, &route.path), |rest| (&rest.0, &rest.1));
-            let is_routine =
-                method.is_safe() || method == Method::POST && UNAUDITED_PATHS.contains(&path.as_str());
+            let is_routine_call = call_at(path).is_some_and(|(_, rules)| rules.role == Role::Publish);
+            let is_routine = method.is_safe()
+                || method == Method::POST && (is_routine_call || UNAUDITED_PATHS.contains(&path.as_str()));
             !is_routine || path == EXPORT_PATH
         };
         let routes = all.iter().filter(changes);

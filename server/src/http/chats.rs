@@ -1,22 +1,18 @@
-//! The routes for the data of rooms, people's settings and blocks, reports, exports and imports. All of them are safe to repeat.
+//! The calls of the chat that also have a route in the manner of REST. All of them are safe to repeat.
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
-use serde::Serialize;
-use serde_json::Value;
-use wiber_client::{BlockPage, ExportPage, ImportSummary, Json as AnyJson, Report, Reported, SettingsChange};
+use wiber_client::{BlockPage, ExportPage, MessagePage, MessagesQuery, Window};
 use wiber_protocol::{
     chat::{
+        calls::{ChatChanged, DEFAULT_MESSAGES, PAGE_MESSAGES, RoomData, UnreadTotal},
         conversation::check_person,
         rooms::{DEFAULT_PAGE, MAX_PAGE},
     },
     line::check_topic,
 };
 
-use super::{
-    body::JsonBody,
-    rooms::{ChatChanged, answer, change_error},
-};
+use super::{body::JsonBody, rooms::answer};
 use crate::{
     openapi::{Routes, Section},
     request::{ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf, from_params},
@@ -24,6 +20,15 @@ use crate::{
 
 pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new(Section::Messages)
+        .for_publish("GET /api/chat/messages", messages)
+        .summary(
+            "read_chat_messages",
+            "Read messages with their edits and reactions",
+        )
+        .details(
+            "Oldest first, and without quiet records. Give at most one of `before`, `after` and `around`.",
+        )
+        .errors(&[404, 409])
         .for_publish("GET /api/rooms/{room}", room)
         .summary("get_room", "Read the data of a room")
         .errors(&[409])
@@ -31,10 +36,6 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .summary("set_room", "Give a room data, such as a title")
         .details("Makes the topic a room. Each row of the room in a person's list has the data.")
         .errors(&[409, 504, 507])
-        .for_publish("POST /api/chat/set", set)
-        .summary("set_chat", "Mute or hide a person's row, or keep data for it")
-        .details("A missing key keeps its value.")
-        .errors(&[404, 409, 504, 507])
         .for_publish("GET /api/users/{user}/blocks", blocks)
         .summary("list_blocks", "List whom a user blocks")
         .errors(&[409])
@@ -42,24 +43,10 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .summary("get_unread_total", "Count a user's unread messages")
         .details("Leaves out muted and hidden rows, and stops at 1,000.")
         .errors(&[409])
-        .for_operate("POST /api/chat/report", report)
-        .summary("report_message", "Report a message")
-        .details("Adds a job with all versions of the message to a queue.")
-        .errors(&[404, 409, 504, 507])
         .for_operate("GET /api/chat/export", export)
         .summary("export_chats", "Export conversations and rooms")
         .details("Returns a page of the lines that `wiber chats export` writes.")
         .errors(&[400, 409])
-        .for_operate("POST /api/chat/import", import)
-        .summary("import_chats", "Import conversations and rooms")
-        .details("Takes whole chats in the form of an export. Stores nothing if a line has a mistake.")
-        .errors(&[409, 504, 507])
-}
-
-#[derive(Serialize, JsonSchema)]
-struct RoomData {
-    /// Up to 1 KiB. `null` for none.
-    data: Option<AnyJson>,
 }
 
 impl FromParams for RoomData {
@@ -98,52 +85,6 @@ async fn set_room(
 }
 
 #[derive(JsonSchema)]
-struct NewChatSettings {
-    /// A room, or the topic of a conversation.
-    channel: String,
-    user: String,
-    /// A muted row keeps its `unread`, but does not add to `unread_total`.
-    muted: Option<bool>,
-    /// A hidden row leaves the user's list and `unread_total` until the next message.
-    hidden: Option<bool>,
-    /// Up to 256 bytes for the application. `null` removes them.
-    #[expect(clippy::option_option, reason = "`null` removes the value")]
-    own: Option<Option<AnyJson>>,
-}
-
-impl FromParams for NewChatSettings {
-    const NAMES: &'static [&'static str] = &["channel", "user", "muted", "hidden", "own"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        let switch = |name| params.parsed(name, "`true` or `false`", Value::as_bool);
-        Ok(Self {
-            channel: Params::given("channel", params.checked("channel", check_topic)?)?,
-            user: Params::given("user", params.checked("user", check_person)?)?,
-            muted: switch("muted")?,
-            hidden: switch("hidden")?,
-            own: params.has("own").then(|| params.any_json("own")),
-        })
-    }
-}
-
-async fn set(
-    State(gateway): State<GatewayState>,
-    JsonBody(new): JsonBody<NewChatSettings>,
-) -> Result<Json<ChatChanged>, ApiError> {
-    let mut change = SettingsChange::default();
-    change.muted = new.muted;
-    change.hidden = new.hidden;
-    change.own = new.own;
-    answer(
-        gateway
-            .messages
-            .running_client()?
-            .set_chat(&new.channel, &new.user, change)
-            .await,
-    )
-}
-
-#[derive(JsonSchema)]
 struct BlocksQuery {
     /// The `next_after` of the previous page.
     after: Option<String>,
@@ -168,11 +109,6 @@ async fn blocks(
     ))
 }
 
-#[derive(Serialize, JsonSchema)]
-struct UnreadTotal {
-    unread_total: u64,
-}
-
 async fn unread_total(
     State(gateway): State<GatewayState>,
     PathOf(user): PathOf<String>,
@@ -180,41 +116,6 @@ async fn unread_total(
 ) -> Result<Json<UnreadTotal>, ApiError> {
     let unread_total = gateway.messages.running_client()?.unread_total(&user).await?;
     Ok(Json(UnreadTotal { unread_total }))
-}
-
-#[derive(JsonSchema)]
-struct NewReport {
-    /// The queue that gets the job. It is declared if it is missing.
-    queue: String,
-    /// A room, or the topic of a conversation.
-    channel: String,
-    /// The offset of the message.
-    offset: u64,
-    /// The `epoch` of the page from which the offset comes.
-    epoch: Option<String>,
-    /// Who reports. They must be able to see the message.
-    user: String,
-    /// At most 1 KiB.
-    reason: String,
-}
-
-from_params!(NewReport {
-    queue: checked(check_topic) => given,
-    channel: checked(check_topic) => given,
-    offset: required_number(),
-    epoch: text(),
-    user: checked(check_person) => given,
-    reason: required_text(),
-});
-
-async fn report(
-    State(gateway): State<GatewayState>,
-    JsonBody(new): JsonBody<NewReport>,
-) -> Result<Json<Reported>, ApiError> {
-    let mut report = Report::new(&new.queue, &new.channel, new.offset, &new.user, &new.reason);
-    report.epoch = new.epoch.unwrap_or_default();
-    let reported = gateway.messages.running_client()?.report_message(report).await;
-    reported.map(Json).map_err(change_error)
 }
 
 #[derive(JsonSchema)]
@@ -243,36 +144,46 @@ async fn export(
 }
 
 #[derive(JsonSchema)]
-struct ChatImport {
-    /// Each is a JSON object, or its text. At most 1 MB, 10,000 lines and about 30 chats.
-    #[schemars(with = "Vec<AnyJson>")]
-    lines: Vec<String>,
-    /// Returns all mistakes, and stores nothing.
-    #[schemars(with = "Option<bool>")]
-    dry_run: bool,
+struct ChatQuery {
+    /// A room, or the topic of a conversation.
+    channel: String,
+    /// Shows what this person may see, and marks their reactions as `mine`.
+    user: Option<String>,
+    /// Maximum number of messages. The default is 50.
+    #[schemars(range(min = 1, max = 300))]
+    limit: u64,
+    /// Returns the messages below this offset.
+    before: Option<u64>,
+    /// Returns the messages above this offset.
+    after: Option<u64>,
+    /// Returns the message at this offset, in the middle of its neighbours.
+    around: Option<u64>,
+    /// The `epoch` of the page from which the offset comes.
+    epoch: Option<String>,
 }
 
-impl FromParams for ChatImport {
-    const NAMES: &'static [&'static str] = &["lines", "dry_run"];
+from_params!(ChatQuery {
+    channel: checked(check_topic) => given,
+    user: checked(check_person),
+    limit: number_in(1..=PAGE_MESSAGES).unwrap_or(DEFAULT_MESSAGES),
+    before: number(),
+    after: number(),
+    around: number(),
+    epoch: text(),
+});
 
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            lines: Params::given("lines", params.import_lines()?)?,
-            dry_run: params.flag("dry_run")?,
-        })
-    }
-}
-
-async fn import(
+async fn messages(
     State(gateway): State<GatewayState>,
-    _: QueryOf<NoParams>,
-    JsonBody(import): JsonBody<ChatImport>,
-) -> Result<Json<ImportSummary>, ApiError> {
-    let client = gateway.messages.running_client()?;
-    let summary = if import.dry_run {
-        client.check_chats(import.lines).await
-    } else {
-        client.import_chats(import.lines).await
-    };
-    summary.map(Json).map_err(change_error)
+    QueryOf(asked): QueryOf<ChatQuery>,
+) -> Result<Json<MessagePage>, ApiError> {
+    let mut query = MessagesQuery::new(&asked.channel);
+    query.window = Window::from_keys(asked.before, asked.after, asked.around)?;
+    query.limit = asked.limit;
+    query.epoch = asked.epoch.unwrap_or_default();
+    let query = asked
+        .user
+        .as_deref()
+        .into_iter()
+        .fold(query, MessagesQuery::seen_by);
+    Ok(Json(gateway.messages.running_client()?.messages(query).await?))
 }

@@ -56,7 +56,6 @@ async fn call_admin_port<T: DeserializeOwned>(
             Ok(answer) => return Ok(answer),
             Err(error) => format!("The answer of {id} cannot be read: {error}."),
         },
-        (_, body) if body.is_empty() => format!("{id} runs an older version, which cannot do this."),
         (status, body) => {
             return Err(ApiError::new(
                 status,

@@ -8,7 +8,7 @@ use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_api::{role::UserRole, service::MessageView};
-use wiber_client::{ConversationPage, Data, DirectMessage, ReadError, RecordLine};
+use wiber_client::{ConversationPage, Data, DirectMessage, ReadError, RecordDetails};
 use wiber_protocol::{
     chat::{
         conversation::{check_person, topic_of},
@@ -206,10 +206,10 @@ struct DirectRecordPage {
     consistency: Consistency,
 }
 
-impl TryFrom<RecordLine> for DirectRecord {
+impl TryFrom<RecordDetails> for DirectRecord {
     type Error = ApiError;
 
-    fn try_from(record: RecordLine) -> Result<Self, ApiError> {
+    fn try_from(record: RecordDetails) -> Result<Self, ApiError> {
         let body = (record.body()).map_err(|error| {
             ApiError::new(
                 StatusCode::BAD_GATEWAY,

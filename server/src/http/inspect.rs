@@ -89,9 +89,6 @@ async fn read_log(
     let page = match status {
         StatusCode::OK => serde_json::from_slice(&body)
             .map_err(|error| format!("The answer of {id} cannot be read: {error}.")),
-        StatusCode::NOT_FOUND => Err(format!(
-            "{id} runs an older version, which cannot describe its entries."
-        )),
         _ => Err(format!(
             "{id} answered: {}.",
             String::from_utf8_lossy(&body).trim()

@@ -40,11 +40,7 @@ async fn value(
     QueryOf(query): QueryOf<ValueQuery>,
 ) -> Result<Json<RecordDetails>, ApiError> {
     let read = Read::value(topic, key).consistency(query.consistency);
-    let mut page = gateway
-        .messages
-        .running_client()?
-        .read_page_detailed(&read)
-        .await?;
+    let mut page = gateway.messages.running_client()?.read_page(&read).await?;
     let missing = || ApiError::new(StatusCode::NOT_FOUND, "The key has no value.").code("no_value");
     page.records.pop().map(Json).ok_or_else(missing)
 }

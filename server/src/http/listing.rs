@@ -59,7 +59,7 @@ async fn topics(
 ) -> Result<Json<Topics>, ApiError> {
     let limit = query.limit.min(MAX_LISTED);
     let client = gateway.messages.running_client()?;
-    let topics = client.topics_page_detailed(query.pattern.as_deref(), query.after.as_deref(), limit);
+    let topics = client.topics_page(query.pattern.as_deref(), query.after.as_deref(), limit);
     let topics = topics.await?;
     let is_full = topics.len() as u64 >= limit;
     let next_after = topics.last().filter(|_| is_full).map(|last| last.topic.clone());
@@ -89,7 +89,7 @@ async fn groups(
     let groups = gateway
         .messages
         .running_client()?
-        .groups_detailed(query.pattern.as_deref())
+        .groups(query.pattern.as_deref())
         .await?;
     Ok(Json(Groups { groups }))
 }

@@ -163,7 +163,7 @@ async fn overview(
 
 async fn from_listings(gateway: &GatewayState, query: OverviewQuery) -> Result<Overview, ApiError> {
     let client = gateway.messages.running_client()?;
-    let groups = client.groups_detailed(None).await?;
+    let groups = client.groups(None).await?;
     let mut scan = Scan::new(query, groups.into_iter().map(Into::into).collect());
     let mut pages = client.topic_pages(None);
     for _ in 0..MAX_LISTED_PAGES {

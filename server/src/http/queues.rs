@@ -9,7 +9,7 @@ use wiber_protocol::{
     dead_topic::dead_letter_topic,
     jobs::{JobsToRun, QUEUE_GROUP, Queue, QueueChanges, queue_defaults},
     line::{MAX_LISTED, check_topic},
-    settings::{GroupChanges, GroupPolicy, MAX_KEEP_DONE_MS, TopicPolicy},
+    settings::{GroupChanges, GroupPolicy, MAX_KEEP_DONE_MS, TopicSettings},
 };
 
 use super::{
@@ -77,7 +77,7 @@ impl FromParams for Declaration {
         Ok(Self {
             keep_done_ms: params
                 .has("keep_done_ms")
-                .then(|| kept.unwrap_or(TopicPolicy::DEFAULT.keep_done_ms)),
+                .then(|| kept.unwrap_or(TopicSettings::DEFAULT.keep_done_ms)),
             group: (&settings::read(params, queue_defaults().all())?).into(),
         })
     }

@@ -6,9 +6,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_client::{
-    Consistency, Delay, DetailedPage, Publish, PublishOptions, Read, ReadFrom, RecordDetails, RecordLine,
-};
+use wiber_client::{Consistency, Delay, Publish, PublishOptions, Read, ReadFrom, ReadPage, RecordDetails};
 use wiber_protocol::{
     line::{DEFAULT_READ_RECORDS, check_id, check_key},
     pattern::Pattern,
@@ -247,18 +245,14 @@ pub(super) async fn read_page(
     read: &Read,
 ) -> Result<Json<Page>, ApiError> {
     let is_pattern = Pattern::new(topic).is_ok_and(|pattern| !pattern.is_literal());
-    let DetailedPage {
+    let ReadPage {
         records,
         high_watermark,
         log_start_offset,
         consistency,
         next_offset,
         ..
-    } = gateway
-        .messages
-        .running_client()?
-        .read_page_detailed(read)
-        .await?;
+    } = gateway.messages.running_client()?.read_page(read).await?;
     // The name looks like a pattern. If no topic of exactly this name has ever had a message, assume that the client
     // meant a pattern, and explain the mistake.
     if is_pattern && high_watermark == 0 {
@@ -293,7 +287,7 @@ async fn request(
     Extension(connection): Extension<Arc<Connection>>,
     QueryOf(RequestQuery { timeout_ms }): QueryOf<RequestQuery>,
     Message { body, headers }: Message,
-) -> Result<Json<RecordLine>, ApiError> {
+) -> Result<Json<RecordDetails>, ApiError> {
     if !headers.is_empty() {
         return Err(ApiError::invalid(
             "A request may not have `headers` or `wiber-header-` headers: it only has those that the reply needs.",

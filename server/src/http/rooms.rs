@@ -4,12 +4,13 @@
 
 use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
-use serde::{Deserialize as _, Serialize};
+use serde::Deserialize as _;
 use wiber_client::{
     Declined, GrantChange, History, Participant, ParticipantPage, Right, RightSet, RoomError, RoomPage,
 };
 use wiber_protocol::{
     chat::{
+        calls::ChatChanged,
         conversation::check_person,
         rooms::{DEFAULT_PAGE, MAX_PAGE},
     },
@@ -165,12 +166,6 @@ async fn add(
     let client = gateway.messages.running_client()?;
     let added = client.add_participant(&room, &user, change).await;
     added.map(Json).map_err(change_error)
-}
-
-#[derive(Serialize, JsonSchema)]
-pub(super) struct ChatChanged {
-    /// False if there was nothing to do, as after an earlier attempt.
-    changed: bool,
 }
 
 pub(super) fn answer(result: Result<bool, RoomError>) -> Result<Json<ChatChanged>, ApiError> {

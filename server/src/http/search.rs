@@ -164,7 +164,7 @@ impl Source for ClusterSource<'_> {
     async fn read(&self, mut from: u64, limit: u64) -> Result<Chunk, ReadError> {
         while from < self.end {
             let read = self.read.clone().from(ReadFrom::Offset(from)).limit(limit);
-            match self.client.read_page_detailed(&read).await {
+            match self.client.read_page(&read).await {
                 // Fail if this node's copy of the topic is shorter than the topic was when the search began. Otherwise
                 // the missing records would look deleted.
                 Ok(page) if page.high_watermark + 1 < self.end => {

@@ -3,7 +3,7 @@
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use wiber_protocol::{
     line::{check_id, check_key},
-    settings::{TopicChanges, TopicPolicy, Values},
+    settings::{TopicChanges, TopicSettings, Values},
 };
 
 use crate::{
@@ -45,16 +45,16 @@ pub(super) struct Settings {
 }
 
 fn settings_schema(generator: &mut SchemaGenerator) -> Schema {
-    settings::schema(TopicChanges::json_schema(generator), TopicPolicy::FIELDS)
+    settings::schema(TopicChanges::json_schema(generator), TopicSettings::FIELDS)
 }
 
 impl FromParams for Settings {
     const NAMES: &'static [&'static str] =
-        &settings::body_keys::<{ TopicPolicy::FIELDS.len() }>(&[], TopicPolicy::FIELDS);
+        &settings::body_keys::<{ TopicSettings::FIELDS.len() }>(&[], TopicSettings::FIELDS);
     const IS_OPTIONAL: bool = true;
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
-        settings::read(params, TopicPolicy::DEFAULT.all()).map(|named| Self { named })
+        settings::read(params, TopicSettings::DEFAULT.all()).map(|named| Self { named })
     }
 }
 

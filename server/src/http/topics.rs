@@ -4,7 +4,7 @@ use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_api::role::UserRole;
-use wiber_client::{TopicAction, TopicChange, TopicDetails, TopicPolicy};
+use wiber_client::{TopicAction, TopicChange, TopicDetails, TopicSettings};
 use wiber_protocol::line::check_topic;
 
 use super::{
@@ -108,7 +108,7 @@ async fn create(
     JsonBody(Settings { named }): JsonBody<Settings>,
 ) -> Result<Json<TopicChanged>, ApiError> {
     let op = TopicAction::Create {
-        settings: TopicPolicy::DEFAULT.with(&named),
+        settings: TopicSettings::DEFAULT.with(&named),
         from_one: query.from_one,
     };
     change_topic(&gateway, topic, op, query.id).await.map(Json)

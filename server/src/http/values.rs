@@ -100,7 +100,7 @@ async fn values(
             })
             .max_bytes(READ_BYTES);
         let page = client
-            .read_page_detailed(
+            .read_page(
                 &found
                     .next
                     .map(ReadFrom::Offset)
@@ -151,7 +151,7 @@ async fn file(
 ) -> Result<Download, ApiError> {
     let client = gateway.messages.running_client()?.clone();
     let page = client
-        .read_page_detailed(&Read::new(&topic, ReadFrom::Offset(offset)).limit(1))
+        .read_page(&Read::new(&topic, ReadFrom::Offset(offset)).limit(1))
         .await?;
     let object = page
         .records

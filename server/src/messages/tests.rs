@@ -1,6 +1,6 @@
 //! Tests where a followed conversation starts, and the formats of its messages.
 
-use wiber_client::RecordLine;
+use wiber_client::RecordDetails;
 
 use super::*;
 
@@ -69,7 +69,7 @@ fn the_sender_precedes_the_text() {
 
 #[test]
 fn a_record_has_the_documented_json_form() {
-    let record = RecordLine {
+    let record = RecordDetails {
         topic: "dm:a:b".into(),
         id: "m1".into(),
         offset: 3,
@@ -80,7 +80,7 @@ fn a_record_has_the_documented_json_form() {
         node: "n1".into(),
         log_index: 9,
         text: "a: hi".into(),
-        ..RecordLine::default()
+        ..RecordDetails::default()
     };
     let json = serde_json::to_string(&message_view("HISTORY", record)).unwrap();
     assert_eq!(

@@ -1,7 +1,7 @@
 //! Converts between the messages of a conversation and the records of its topic.
 
 use wiber_api::service::{MessageView, PublishRequest, ServiceError};
-use wiber_client::{DirectMessage, Publish, RecordLine};
+use wiber_client::{DirectMessage, Publish, RecordDetails};
 use wiber_protocol::chat::{
     conversation::{HEADER_SENDER, people_of, side_of},
     data::with_sender,
@@ -40,7 +40,7 @@ pub(super) fn direct_message(convo: &str, request: &PublishRequest) -> Option<Di
 
 /// Returns the size of a binary message, or `None` for a text message. A message counts as binary if it is not UTF-8,
 /// or if it contains control characters other than white space and escape.
-fn binary_bytes(record: &RecordLine) -> Option<u64> {
+fn binary_bytes(record: &RecordDetails) -> Option<u64> {
     if let Some(base64) = &record.data {
         return Some(base64.trim_end_matches('=').len() as u64 * 3 / 4);
     }
@@ -71,7 +71,7 @@ pub(super) fn stored_text(request: &PublishRequest) -> Result<String, ServiceErr
     Ok(text)
 }
 
-pub(crate) fn message_view(kind: &str, record: RecordLine) -> MessageView {
+pub(crate) fn message_view(kind: &str, record: RecordDetails) -> MessageView {
     let timestamp = record.ts_secs();
     let event = Event::of_line(&record);
     MessageView {

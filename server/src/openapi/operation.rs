@@ -25,7 +25,7 @@ pub(crate) trait Describe {
 /// The description of one route while it is being built.
 pub(crate) struct Operation<'a> {
     route: &'a Route,
-    generator: &'a mut SchemaGenerator,
+    pub(crate) generator: &'a mut SchemaGenerator,
     pub(super) parameters: Vec<Value>,
     json: Value,
 }
@@ -64,6 +64,14 @@ impl<'a> Operation<'a> {
         }
         operation.json["parameters"] = operation.parameters.into();
         operation.json
+    }
+
+    /// Returns the route's path, or for a server function the path of its REST route.
+    pub(crate) fn rest_path(&self) -> &str {
+        self.route
+            .rest
+            .as_ref()
+            .map_or(&self.route.path, |(_, path)| path)
     }
 
     pub(crate) fn is_function(&self) -> bool {

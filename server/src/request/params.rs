@@ -13,7 +13,7 @@ use serde::{
 };
 use serde_json::Value;
 use wiber_protocol::{
-    chat::{data::Data, import::ImportLines, labels::Json, raw::RawJson},
+    chat::{data::Data, labels::Json, raw::RawJson},
     jobs::DeferScope,
     line::{Consistency, LineError, parse_seconds},
     quantity::{json_rounded_up, rounded_up},
@@ -300,11 +300,15 @@ impl Params {
             .map_err(|error| ApiError::invalid(format!("{error}.")))
     }
 
-    /// Returns the key `lines` of an import of chats.
-    pub(crate) fn import_lines(&self) -> Result<Option<Vec<String>>, ApiError> {
-        self.parsed("lines", "an array of objects", |_| {
-            ImportLines::lines_from_json(self.written("lines")?.get())
-        })
+    /// Returns the parameters as a JSON object, in which the values of [`OPAQUE_KEYS`] are as they were written.
+    pub(crate) fn to_json(&self) -> String {
+        let pairs = self.values.iter().map(|(name, value)| {
+            let value = self
+                .written(name)
+                .map_or_else(|| value.to_string(), |raw| raw.get().to_owned());
+            format!("{}:{value}", Value::from(name.as_str()))
+        });
+        format!("{{{}}}", pairs.collect::<Vec<_>>().join(","))
     }
 
     pub(crate) fn texts_by_name(&self, name: &str) -> Result<Option<BTreeMap<String, String>>, ApiError> {

@@ -104,8 +104,6 @@ impl Launcher {
             .args(["--started-by", "gateway"])
             .args(self.allow_faults.load(Relaxed).then_some("--allow-faults"))
             .env_remove(wiber_net::login::PASSWORD_VARIABLE)
-            // Pass the log format as an environment variable instead of an option. An older node ignores an unknown
-            // variable, but refuses an unknown option.
             .env("WIBER_LOG_FORMAT", log_format)
             .stdin(Stdio::null())
             .stdout(Stdio::null())

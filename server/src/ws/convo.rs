@@ -72,7 +72,7 @@ pub(super) async fn open(
             };
             let text = match next {
                 Some(Item::Record(record)) => shared_json(&record, Encoding::Line, |record| {
-                    Frame::Message { payload: message_view("MSG", record.line.clone()).into() }
+                    Frame::Message { payload: message_view("MSG", record.clone()).into() }
                 }),
                 Some(Item::Other(other)) => match *other {
                     frame::Frame::Connected { next_offset: Some(_), .. } => {

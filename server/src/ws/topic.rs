@@ -123,7 +123,7 @@ fn frames_of(mut items: impl Stream<Item = Item> + Unpin) -> impl Stream<Item = 
                     }
                     expected = next_offset + 1;
                     shared_json(&record, Encoding::Message, |record| {
-                        Frame::Message { payload: message_view("MSG", record.line.clone()).into(), log_index }
+                        Frame::Message { payload: message_view("MSG", record.clone()).into(), log_index }
                     })
                 }
                 Item::Other(other) => json(&match *other {

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use wiber_api::words::count_with_noun;
 use wiber_protocol::{
     line::TopicDetails,
-    settings::{Field, Kind, TopicPolicy, Value, Values},
+    settings::{Field, Kind, TopicSettings, Value, Values},
 };
 
 use super::plan::{self, Plan};
@@ -156,7 +156,7 @@ fn alternatives(setting: &Field) -> Option<[Value; 2]> {
 }
 
 fn settings_form(details: Option<TopicDetails>) -> Form {
-    let old = details.as_ref().and_then(|details| details.policy.clone());
+    let old = details.as_ref().and_then(|details| details.settings.clone());
     let input = |(setting, value): (&'static Field, Value)| match alternatives(setting) {
         Some([_, on]) => (setting, Input::Checkbox(RwSignal::new(value == on))),
         None => (
@@ -190,7 +190,7 @@ fn settings_form(details: Option<TopicDetails>) -> Form {
         let values = Values(values.collect::<Result<_, String>>()?);
         Ok(plan::settings(
             details.as_ref(),
-            &TopicPolicy::DEFAULT.with(&values),
+            &TopicSettings::DEFAULT.with(&values),
         ))
     });
     (fields, plan)

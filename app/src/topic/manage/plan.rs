@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 use wiber_api::words::{bytes, group_digits};
 use wiber_protocol::{
     line::TopicDetails,
-    settings::{Retention, TopicPolicy},
+    settings::{Retention, TopicSettings},
     topic_op::Discard,
 };
 
@@ -72,12 +72,12 @@ pub(super) fn purge(topic: &TopicDetails, before: Option<u64>, key: &str) -> Pla
 
 /// Plans a change of settings, which creates the topic if it does not exist. Sends only the changed settings, because
 /// sending a setting from a newer log format would raise the cluster's log format.
-pub(super) fn settings(topic: Option<&TopicDetails>, new: &TopicPolicy) -> Plan {
-    let as_map = |settings: &TopicPolicy| match serde_json::to_value(settings) {
+pub(super) fn settings(topic: Option<&TopicDetails>, new: &TopicSettings) -> Plan {
+    let as_map = |settings: &TopicSettings| match serde_json::to_value(settings) {
         Ok(Value::Object(map)) => map,
         _ => Map::new(),
     };
-    let old = topic.and_then(|topic| topic.policy.as_ref());
+    let old = topic.and_then(|topic| topic.settings.as_ref());
     let (mut body, before) = (as_map(new), as_map(&old.cloned().unwrap_or_default()));
     body.retain(|name, value| before.get(name) != Some(value));
     // If nothing has changed, send the description anyway, because the request must contain at least one setting.
@@ -100,7 +100,7 @@ pub(super) fn settings(topic: Option<&TopicDetails>, new: &TopicPolicy) -> Plan 
     }
 }
 
-fn data_loss_warnings(topic: &TopicDetails, new: &TopicPolicy) -> Vec<String> {
+fn data_loss_warnings(topic: &TopicDetails, new: &TopicSettings) -> Vec<String> {
     let (max_records, max_bytes) = (
         new.max_records.filter(|max| *max < topic.records),
         new.max_bytes.filter(|max| *max < topic.bytes),
@@ -150,12 +150,8 @@ mod tests {
 
     fn topic(records: u64) -> TopicDetails {
         let mut topic = TopicDetails::default();
-        (
-            topic.line.log_start_offset,
-            topic.line.high_watermark,
-            topic.records,
-        ) = (11, 30, records);
-        topic.policy = Some(TopicPolicy::default());
+        (topic.log_start_offset, topic.high_watermark, topic.records) = (11, 30, records);
+        topic.settings = Some(TopicSettings::default());
         topic
     }
 
@@ -176,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_lower_limit_says_what_it_deletes_and_changes_no_other_setting() {
-        let mut new = TopicPolicy::DEFAULT;
+        let mut new = TopicSettings::DEFAULT;
         new.max_records = Some(5);
         let plan = settings(Some(&topic(20)), &new);
         assert!(plan.consequence.contains("oldest 15"));
@@ -186,7 +182,7 @@ mod tests {
     #[test]
     fn an_unchanged_form_and_a_new_topic_name_no_setting_of_a_newer_log_format() {
         for topic in [None, Some(TopicDetails::default()), Some(topic(20))] {
-            let body = settings(topic.as_ref(), &TopicPolicy::DEFAULT).body.unwrap();
+            let body = settings(topic.as_ref(), &TopicSettings::DEFAULT).body.unwrap();
             assert_eq!(body.keys().collect::<Vec<_>>(), ["description"]);
         }
     }

@@ -13,7 +13,6 @@ use wiber_protocol::{
         message::Envelope,
         op::HEADER_QUIET,
         people::{News, NewsKind, REMOVALS_TOPIC},
-        requests::LabelledChanges,
         rooms::{RoomChange, RoomEvent},
     },
     record::Record,
@@ -185,13 +184,13 @@ impl ConversationNews {
 
     /// Returns a page of the conversation changes after the log index `after`. `applied` is a log index that this node
     /// has already applied.
-    pub(crate) fn page(&self, after: u64, applied: u64) -> LabelledChanges {
+    pub(crate) fn page(&self, after: u64, applied: u64) -> Changes {
         let kept = self.kept.lock();
         let floor = kept.floor.unwrap_or(applied);
-        let mut page = LabelledChanges::from(Changes {
+        let mut page = Changes {
             lost: after < floor,
             ..Changes::default()
-        });
+        };
         // If news that the reader needs was already dropped, skip ahead to the present. The reader must then reload the
         // whole conversation list anyway.
         page.next.log_index = if page.lost { applied.max(floor) } else { after };

@@ -1,6 +1,6 @@
 //! Cached statistics of the consumers whose backlog is expensive to count. `delivery/summaries.rs` refreshes them.
 
-use wiber_protocol::line::GroupLine;
+use wiber_protocol::line::GroupDetails;
 use wiber_state::Key;
 
 /// Statistics about the records that a consumer has not delivered yet.
@@ -19,7 +19,7 @@ pub(crate) struct Backlog {
 
 pub(crate) struct ConsumerStats {
     pub key: Key,
-    pub line: GroupLine,
+    pub line: GroupDetails,
     pub backlog: Backlog,
 }
 
@@ -27,9 +27,9 @@ pub(crate) struct ConsumerStats {
 pub(crate) struct Summary {
     /// The NATS consumers and the groups with a filter, sorted by key.
     pub rows: Vec<ConsumerStats>,
-    /// The `GroupLine` of each consumer in `rows`, largest lag first. If `has_all_groups` is set, also includes the
+    /// The `GroupDetails` of each consumer in `rows`, largest lag first. If `has_all_groups` is set, also includes the
     /// groups that have no filter.
-    pub most_lagging: Vec<GroupLine>,
+    pub most_lagging: Vec<GroupDetails>,
     pub has_all_groups: bool,
 }
 

@@ -14,7 +14,7 @@ use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     job::WorkerInfo,
     job_op::JobOp,
-    line::{GroupLine, SubscribeStart},
+    line::{GroupDetails, SubscribeStart},
     pattern::Pattern,
     record::Record,
     revocation::Sender,
@@ -67,7 +67,11 @@ pub(crate) struct GroupRequests<'a> {
 impl Broker {
     /// Returns the groups and NATS consumers of the matching topics, sorted by topic. Only the leader fills in the
     /// member counts. A client can use this to recognise the leader's list, which is the most up to date.
-    pub(crate) async fn group_lines(&self, replica: &Replica, pattern: Option<&Pattern>) -> Vec<GroupLine> {
+    pub(crate) async fn group_lines(
+        &self,
+        replica: &Replica,
+        pattern: Option<&Pattern>,
+    ) -> Vec<GroupDetails> {
         let is_requested = |topic: &str| pattern.is_none_or(|pattern| pattern.matches(topic));
         self.adjusted_group_lines(
             replica,
@@ -83,10 +87,10 @@ impl Broker {
         replica: &Replica,
         prefix: &str,
         is_requested: impl Fn(&str) -> bool + Copy,
-        adjust: impl Fn(&mut GroupLine, &Key, &State),
-    ) -> Vec<GroupLine> {
+        adjust: impl Fn(&mut GroupDetails, &Key, &State),
+    ) -> Vec<GroupDetails> {
         let leads = matches!(replica.leader(), Leader::Own { .. });
-        let adjust = |line: &mut GroupLine, key: &Key, state: &State| {
+        let adjust = |line: &mut GroupDetails, key: &Key, state: &State| {
             let group = state
                 .consumers
                 .get(key)

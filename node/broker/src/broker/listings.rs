@@ -9,7 +9,7 @@ use wiber_protocol::{
         keep_most_lagging,
     },
     jobs::QUEUE_GROUP,
-    line::GroupLine,
+    line::GroupDetails,
     overview::{Overview, OverviewQuery, Scan, TopicFacts},
     queue_list::{QueueList, QueueQuery, QueueRow},
 };
@@ -21,7 +21,7 @@ use crate::{platform::pauses::yield_if_slice_used, read::topics::NAMES_PER_LOCK,
 /// Maximum number of records that one report reads to find their publish times. Further records appear without a time.
 const MAX_PUBLISH_TIME_READS: usize = 16;
 
-fn count_open_letters(line: &mut GroupLine, key: &Key, state: &State) {
+fn count_open_letters(line: &mut GroupDetails, key: &Key, state: &State) {
     line.dead_letters = match state.consumers.get(key) {
         Some(consumer) => consumer.open_letter_count(key, &state.topics),
         None => line
@@ -31,15 +31,15 @@ fn count_open_letters(line: &mut GroupLine, key: &Key, state: &State) {
 }
 
 impl Broker {
-    /// Returns a summary of each group of `topic`, or of all topics. The callback `adjust` can modify each `GroupLine`.
+    /// Returns a summary of each group of `topic`, or of all topics. The callback `adjust` can modify each `GroupDetails`.
     async fn group_summaries(
         &self,
         replica: &Replica,
         topic: Option<&str>,
-        adjust: fn(&mut GroupLine, &Key, &State),
+        adjust: fn(&mut GroupDetails, &Key, &State),
     ) -> Vec<GroupSummary> {
         let (findings, summaries) = (self.troubles.lock().clone(), Mutex::new(Vec::new()));
-        let summarise = |line: &mut GroupLine, key: &Key, state: &State| {
+        let summarise = |line: &mut GroupDetails, key: &Key, state: &State| {
             adjust(line, key, state);
             let consumer = state.consumers.get(key);
             summaries.lock().push(GroupSummary {
@@ -112,10 +112,10 @@ impl Broker {
         };
         let findings = self.troubles.lock().clone();
         for queue in replica.queues("", usize::MAX, |_| true).await {
-            let line = GroupLine {
+            let line = GroupDetails {
                 topic: queue.name.clone(),
                 group: QUEUE_GROUP.to_owned(),
-                ..GroupLine::default()
+                ..GroupDetails::default()
             };
             list.add(
                 QueueRow::new(queue, findings.progress(&line).map(|known| *known)),

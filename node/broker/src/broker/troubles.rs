@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::{
     job_op::serial_at,
     lanes::{LaneWait, ListedLane},
-    line::GroupLine,
+    line::GroupDetails,
 };
 use wiber_state::{Key, Kind, State, Topic};
 
@@ -51,7 +51,7 @@ fn earlier_losses(replica: &Replica) -> Losses {
 }
 
 /// Collects a `Sample` of one group's current state. Returns `None` if the group has been idle since the node started.
-fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Option<Sample> {
+fn sample(replica: &Replica, line: &GroupDetails, key: &Key, state: &State) -> Option<Sample> {
     let (mut facts, mut pending) = (
         GroupSample {
             oldest: line.next_offset,
@@ -233,7 +233,7 @@ impl Broker {
     async fn sample_all_groups(&self, replica: &Replica) -> Vec<Sample> {
         let samples = Mutex::new(Vec::new());
         let is_out = matches!(replica.leader(), Leader::Unknown);
-        let add = |line: &mut GroupLine, key: &Key, state: &State| {
+        let add = |line: &mut GroupDetails, key: &Key, state: &State| {
             if let Some(mut sample) = sample(replica, line, key, state) {
                 sample.facts.is_out = is_out;
                 samples.lock().push(sample);

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use wiber_protocol::{
     jobs::{JobCounts, JobList, JobQuery, LISTED_JOBS, MAX_LISTED_JOBS, QUEUE_GROUP, Queue},
     lanes::LaneList,
-    settings::{Retention, TopicPolicy},
+    settings::{Retention, TopicSettings},
 };
 use wiber_state::{Consumer, Key, Selector, State, Topic};
 
@@ -150,7 +150,7 @@ impl Replica {
         let key = Key::group(name, QUEUE_GROUP);
         let (group, mut queue) = (state.consumers.get(&key)?, Queue::default());
         let policy = state.topics.get(name).and_then(Topic::settings);
-        let policy = policy.cloned().unwrap_or(TopicPolicy::DEFAULT);
+        let policy = policy.cloned().unwrap_or(TopicSettings::DEFAULT);
         name.clone_into(&mut queue.name);
         queue.counts = self.job_counts(state, &key)?;
         queue.scheduled = state.delayed.count_in(name);

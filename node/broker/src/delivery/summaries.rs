@@ -1,4 +1,4 @@
-//! Describes the groups and the NATS consumers for listings, metrics and the dashboard, with one `GroupLine` each.
+//! Describes the groups and the NATS consumers for listings, metrics and the dashboard, with one `GroupDetails` each.
 //!
 //! Computing the lag of a consumer with a filter needs a search, and there can be 100,000 consumers. So a task on every
 //! node caches the descriptions in a *summary*, which the status and the listings read. For groups without a filter,
@@ -13,7 +13,7 @@ use tokio::{
 use wiber_protocol::{
     group_report::{GroupReport, GroupSummary, NatsConsumer, OffsetRange},
     jobs::JobState,
-    line::GroupLine,
+    line::GroupDetails,
     stream_op::AckPolicy,
 };
 use wiber_state::{Consumer, Key, Kind, Selector, State};
@@ -152,8 +152,8 @@ fn uncounted_backlog(state: &State, key: &Key, consumer: &Consumer, known: Backl
 }
 
 /// The consumers that a listing visits while it holds the state's lock once. Each comes with its description
-/// (`GroupLine`) only if its lag is cheap to count.
-type VisitedConsumers = Vec<(Key, Option<GroupLine>)>;
+/// (`GroupDetails`) only if its lag is cheap to count.
+type VisitedConsumers = Vec<(Key, Option<GroupDetails>)>;
 
 impl Replica {
     /// Visits up to `CONSUMERS_PER_LOCK` consumers, but stops at the first whose topic fails `continues`. Returns those
@@ -187,13 +187,13 @@ impl Replica {
     }
 
     /// Describes the groups and NATS consumers, sorted by topic. Includes only topics that begin with `prefix` and pass
-    /// `is_requested`. `adjust` can change each `GroupLine`.
+    /// `is_requested`. `adjust` can change each `GroupDetails`.
     pub(crate) async fn consumer_lines(
         &self,
         prefix: &str,
         is_requested: impl Fn(&str) -> bool,
-        adjust: impl Fn(&mut GroupLine, &Key, &State),
-    ) -> Vec<GroupLine> {
+        adjust: impl Fn(&mut GroupDetails, &Key, &State),
+    ) -> Vec<GroupDetails> {
         let (summary, mut lines, mut counted) = (self.summary.lock().clone(), Vec::new(), 0);
         let mut start = Some(Bound::Included(Key::group(prefix, "")));
         while let Some(from) = start {
@@ -220,7 +220,7 @@ impl Replica {
     }
 
     /// Returns the groups and NATS consumers for the status, sorted from the largest lag down.
-    pub(crate) fn lines_by_lag(&self, state: &State) -> Vec<GroupLine> {
+    pub(crate) fn lines_by_lag(&self, state: &State) -> Vec<GroupDetails> {
         let (summary, mut lines) = (self.summary.lock().clone(), state.group_lines(|_| true));
         if !summary.has_all_groups {
             let all = state.consumers.starting_at(Bound::Unbounded).take(MAX_IN_STATUS);

@@ -10,7 +10,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use tokio::time::Instant;
 use wiber_protocol::{
     group_report::{GroupSummary, MAX_REPORTED_GROUPS},
-    line::GroupLine,
+    line::GroupDetails,
     progress::{Harm, Progress},
 };
 use wiber_state::AttemptTotals;
@@ -30,7 +30,7 @@ pub struct TroubledGroups {
     pub label: &'static str,
     pub count: usize,
     /// Up to [`MAX_NAMED`] of the affected groups, each with the time at which its trouble began.
-    pub named: Vec<(Instant, GroupLine)>,
+    pub named: Vec<(Instant, GroupDetails)>,
 }
 
 /// Numbers of lost jobs, by topic and group.
@@ -61,7 +61,7 @@ impl Findings {
         known.map_or([0; 2], |of| [of.sleeping, of.behind_sleepers])
     }
 
-    pub(crate) fn progress(&self, line: &GroupLine) -> Option<Box<Progress>> {
+    pub(crate) fn progress(&self, line: &GroupDetails) -> Option<Box<Progress>> {
         let known = self
             .progress
             .as_ref()?
@@ -73,7 +73,7 @@ impl Findings {
 /// A group's counters at one moment. A group that has been idle since the node started need not be sampled.
 #[derive(Clone)]
 pub(crate) struct Sample {
-    pub line: GroupLine,
+    pub line: GroupDetails,
     /// The number of pending records, not counting those that are parked or sleeping.
     pub pending: u64,
     pub facts: GroupSample,

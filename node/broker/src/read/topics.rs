@@ -31,9 +31,9 @@ impl Replica {
             .await;
         let rates = self
             .rates
-            .rates_of(found.iter().map(|details| details.line.topic.as_str()));
+            .rates_of(found.iter().map(|details| details.topic.as_str()));
         for (details, rate) in found.iter_mut().zip(rates) {
-            (details.line.records_per_s, details.line.bytes_per_s) = (rate.records_per_s, rate.bytes_per_s);
+            (details.records_per_s, details.bytes_per_s) = (rate.records_per_s, rate.bytes_per_s);
         }
         found
     }

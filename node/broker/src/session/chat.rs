@@ -32,14 +32,10 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit},
     time::timeout,
 };
-use wiber_protocol::{
-    chat::{
-        calls::{Call, Caller, Declined, Position, Reply},
-        conversation::{Mark, side_of},
-        requests::{Deletion, Request, Response},
-        rooms::Right,
-    },
-    line::LineError,
+use wiber_protocol::chat::{
+    calls::{Caller, Declined, Position, Repeated, Request, Response},
+    conversation::{Mark, side_of},
+    rooms::Right,
 };
 
 use self::extent::Extent;
@@ -77,38 +73,99 @@ impl Session {
 
 impl Calls {
     /// Serves a request, and adds [its work](wiber_protocol::chat::calls::Answer::cost) to `cost`.
+    #[expect(clippy::too_many_lines, reason = "one arm for each request")]
     pub async fn serve(&self, request: Request, cost: &mut u64) -> Result<Response, CallError> {
         request.check().map_err(WriteError::Invalid)?;
         Ok(match request {
-            Request::Call(call) => self.serve_call(call, cost).await?,
+            Request::Send(message) => Response::Stored(Box::pin(self.send(&message, cost)).await?),
             Request::Amend(amendment) => Response::Stored(Box::pin(self.amend(&amendment, cost)).await?),
+            Request::Recognise(Repeated(request)) => {
+                Response::Stored(Box::pin(self.recognise(*request, cost)).await?)
+            }
+            Request::Read {
+                topic,
+                person,
+                position,
+            } => Response::Read(Box::pin(self.read(topic, person, &position)).await?),
+            Request::Open {
+                topic,
+                caller,
+                right,
+                saved,
+            } => Response::Opened(Box::pin(self.open(&topic, (&caller, right), saved)).await?),
+            Request::History {
+                topic,
+                caller,
+                start,
+                epoch,
+                limit,
+            } => Response::History(
+                Box::pin(self.history((&topic, &caller), (start, &epoch), limit, cost)).await?,
+            ),
             Request::Messages(query) => Response::Messages(Box::pin(self.messages(&query, cost)).await?),
-            Request::Delete(deletion) => Reply::Changed(Box::pin(self.delete(&deletion, cost)).await?).into(),
-            Request::Unread(query) => Response::Unread(Box::pin(self.unread(&query, cost)).await?),
-            Request::Set(setting) => Reply::Changed(Box::pin(self.set(setting)).await?).into(),
-            Request::RoomData(room) => Response::RoomData(Box::pin(self.room_data(&room)).await?),
-            Request::SetRoomData { room, data } => {
-                Reply::Changed(Box::pin(self.set_room_data(&room, data)).await?).into()
-            }
-            Request::Blocks { person, after, limit } => {
-                Response::Blocks(Box::pin(self.blocks(&person, after.as_deref(), limit, cost)).await?)
-            }
-            Request::UnreadTotal(person) => {
-                Response::UnreadTotal(Box::pin(self.unread_total(&person, cost)).await?)
+            Request::List {
+                person,
+                after,
+                limit,
+                listable,
+            } => Response::List(Box::pin(self.list(person, (after, limit), &listable, cost)).await?),
+            Request::Row { person, channel } => {
+                Response::List(Box::pin(self.row(&person, &channel, cost)).await?)
             }
             Request::Rows { person, after } => {
                 Response::Rows(Box::pin(self.personal_rows(&person, after.as_deref(), cost)).await?)
             }
-            Request::Row { person, channel } => {
-                Reply::List(Box::pin(self.row(&person, &channel, cost)).await?).into()
+            Request::Unread(query) => Response::Unread(Box::pin(self.unread(&query, cost)).await?),
+            Request::UnreadTotal(person) => {
+                Response::UnreadTotal(Box::pin(self.unread_total(&person, cost)).await?)
+            }
+            Request::Removal(person) => {
+                Response::Removal(Box::pin(self.session.removals(&[person])).await?.remove(0))
+            }
+            Request::News { after, with_rows } => {
+                Response::News(Box::pin(self.session.changes_for_gateway(after, with_rows)).await?)
             }
             Request::Add { room, person, change } => {
-                Reply::Joined(Box::pin(self.join(&room, &person, change)).await?).into()
+                Response::Joined(Box::pin(self.join(&room, &person, change)).await?)
+            }
+            Request::Leave { room, person, is_own } => {
+                Response::Changed(Box::pin(self.leave(&room, &person, is_own)).await?)
+            }
+            Request::Participants {
+                room,
+                after,
+                limit,
+                user,
+            } => Response::Participants(
+                Box::pin(self.participants(&room, (after.as_deref(), limit), user.as_deref(), cost)).await?,
+            ),
+            Request::Rooms { after, limit } => {
+                Response::Rooms(Box::pin(self.rooms(after.as_deref(), limit)).await?)
+            }
+            Request::RoomData(room) => Response::RoomData(Box::pin(self.room_data(&room)).await?),
+            Request::SetRoomData { room, data } => {
+                Response::Changed(Box::pin(self.set_room_data(&room, data)).await?)
+            }
+            Request::Set(setting) => Response::Changed(Box::pin(self.set(setting)).await?),
+            Request::Block {
+                blocker,
+                blocked,
+                holds,
+                is_own,
+            } => Response::Changed(Box::pin(self.block([&blocker, &blocked], holds, is_own)).await?),
+            Request::Blocks { person, after, limit } => {
+                Response::Blocks(Box::pin(self.blocks(&person, after.as_deref(), limit, cost)).await?)
             }
             Request::Report(report) => Response::Reported(Box::pin(self.report(&report, cost)).await?),
-            Request::Recognise(request) => Response::Stored(Box::pin(self.recognise(*request, cost)).await?),
+            Request::Delete(deletion) => Response::Changed(Box::pin(self.delete(&deletion, cost)).await?),
+            Request::Erase { person, messages } => {
+                Response::Erased(Box::pin(self.erase(&person, messages)).await?)
+            }
+            Request::Announce { queue, limit } => {
+                Response::Changed(Box::pin(self.announce(&queue, limit)).await?)
+            }
             Request::AnnounceEvents { queue, limit } => {
-                Reply::Changed(Box::pin(self.announce_events(&queue, limit)).await?).into()
+                Response::Changed(Box::pin(self.announce_events(&queue, limit)).await?)
             }
             Request::Export { person, after } => {
                 Response::Exported(Box::pin(self.export(person.as_deref(), after.as_deref())).await?)
@@ -117,92 +174,7 @@ impl Calls {
             Request::ImportLines(import) => {
                 Response::ImportedLines(Box::pin(self.import_lines(import)).await?)
             }
-            _ => return Err(WriteError::Invalid(LineError::Unknown).into()),
         })
-    }
-
-    async fn serve_call(&self, call: Call, cost: &mut u64) -> Result<Response, CallError> {
-        Ok(Response::Reply(match call {
-            Call::Send(message) => return Ok(Response::Stored(Box::pin(self.send(&message, cost)).await?)),
-            Call::Read {
-                topic,
-                person,
-                position,
-            } => Reply::Read(Box::pin(self.read(topic, person, &position)).await?),
-            Call::Open {
-                topic,
-                caller,
-                right,
-                saved,
-            } => Reply::Opened(Box::pin(self.open(&topic, (&caller, right), saved)).await?),
-            Call::History {
-                topic,
-                caller,
-                start,
-                epoch,
-                limit,
-            } => {
-                Reply::History(Box::pin(self.history((&topic, &caller), (start, &epoch), limit, cost)).await?)
-            }
-            Call::List {
-                person,
-                after,
-                limit,
-                listable,
-            } => Reply::List(Box::pin(self.list(person, (after, limit), &listable, cost)).await?),
-            Call::Removal(person) => {
-                Reply::Removal(Box::pin(self.session.removals(&[person])).await?.remove(0))
-            }
-            Call::News { after, with_rows } => {
-                return Ok(Box::pin(self.session.changes_for_gateway(after, with_rows))
-                    .await?
-                    .into());
-            }
-            Call::Join { room, person, grant } => {
-                Reply::Joined(Box::pin(self.join(&room, &person, grant.into())).await?)
-            }
-            Call::Leave { room, person, is_own } => {
-                Reply::Changed(Box::pin(self.leave(&room, &person, is_own)).await?)
-            }
-            Call::Block {
-                blocker,
-                blocked,
-                holds,
-                is_own,
-            } => Reply::Changed(Box::pin(self.block([&blocker, &blocked], holds, is_own)).await?),
-            Call::Delete {
-                topic,
-                offset,
-                caller,
-            } => Reply::Changed(
-                Box::pin(self.delete(
-                    &Deletion {
-                        topic,
-                        offset,
-                        epoch: String::new(),
-                        caller,
-                    },
-                    cost,
-                ))
-                .await?,
-            ),
-            Call::Erase { person, messages } => Reply::Erased(Box::pin(self.erase(&person, messages)).await?),
-            Call::Participants {
-                room,
-                after,
-                limit,
-                user,
-            } => Reply::Participants(
-                Box::pin(self.participants(&room, (after.as_deref(), limit), user.as_deref(), cost)).await?,
-            ),
-            Call::Rooms { after, limit } => {
-                Reply::Rooms(Box::pin(self.rooms(after.as_deref(), limit)).await?)
-            }
-            Call::Participations { person, after } => {
-                Reply::Participations(Box::pin(self.participations(&person, after.as_deref(), cost)).await?)
-            }
-            Call::Announce { queue, limit } => Reply::Changed(Box::pin(self.announce(&queue, limit)).await?),
-        }))
     }
 
     /// Returns the host and the client port of the leader, if that is another node.

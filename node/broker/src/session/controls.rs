@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use wiber_protocol::ids::ClusterId;
-use wiber_protocol::status::{
-    BackupEvent, BackupNews, ClockFault, FAULTS_KEY_VARIABLE, Fault, InjectedFault,
+use wiber_protocol::{
+    ids::ClusterId,
+    status::{BackupEvent, BackupNews, ClockFault, FAULTS_KEY_VARIABLE, Fault, InjectedFault},
 };
 use wiber_telemetry::audit::Outcome;
 

@@ -2,8 +2,7 @@
 
 use std::{ops::Deref, sync::Arc};
 
-use wiber_protocol::line::add_access_index;
-use wiber_protocol::line::{KeySubscribeCommand, Keys, SubscribeStart};
+use wiber_protocol::line::{Keys, SubscribeCommand, SubscribeStart, add_access_index};
 use wiber_state::Committed;
 
 use super::{ReadError, Session};
@@ -31,17 +30,10 @@ pub struct AuthorizedSubscription {
 impl Session {
     /// Starts a subscription. A subscription to only new records skips those that this session wrote earlier.
     ///
-    /// If `deletions` is true, [`AuthorizedSubscription::deleted_after`] reports records that were deleted before they
+    /// With `--deletions`, [`AuthorizedSubscription::deleted_after`] reports records that were deleted before they
     /// were read.
-    pub async fn follow(
-        &self,
-        command: &KeySubscribeCommand<'_>,
-        deletions: bool,
-    ) -> Result<AuthorizedSubscription, ReadError> {
-        let (request, keys) = (
-            &command.subscribe,
-            command.keys.clone().filter(|keys| !keys.is_all()),
-        );
+    pub async fn follow(&self, request: &SubscribeCommand<'_>) -> Result<AuthorizedSubscription, ReadError> {
+        let keys = request.keys.clone().filter(|keys| !keys.is_all());
         let (pattern, own) = (request.pattern, &self.memory.own_writes);
         self.rights.check_follow(pattern)?;
         let replica = self.local_replica().await?;
@@ -59,7 +51,7 @@ impl Session {
             _ if request.table => replica.follow_table(pattern, keys, None, own).await,
             start => replica.follow(pattern, keys, start, request.kept, own).await,
         }?;
-        if deletions {
+        if request.deletions {
             // If the reader starts at the oldest stored record, report only deletions from now on. Records that were
             // deleted earlier are not a loss, because the reader asked only for what is still stored.
             cursor.report_deletions(if request.start == SubscribeStart::Beginning {

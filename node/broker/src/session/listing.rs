@@ -3,7 +3,7 @@
 use wiber_protocol::{
     address::host_and_port,
     group_op::nats_consumer,
-    line::{GroupDetails, GroupLine, NodesLine, OriginLine, TopicDetails},
+    line::{GroupDetails, NodesLine, OriginLine, TopicDetails},
     pattern::Pattern,
     work::DelayedRecord,
 };
@@ -115,13 +115,13 @@ impl Session {
 }
 
 /// Returns a group's item for a listing: `line`, plus the group's job counts and whether it is paused.
-fn group_details(replica: &Replica, line: GroupLine) -> GroupDetails {
+fn group_details(replica: &Replica, line: GroupDetails) -> GroupDetails {
     let consumer = nats_consumer(&line.group);
     let key = Key {
         kind: consumer.map_or(Kind::Group, |_| Kind::Nats),
         ..Key::group(line.topic.as_str(), consumer.unwrap_or(&line.group))
     };
-    let (mut details, state) = (GroupDetails::from(line), replica.state.read());
+    let (mut details, state) = (line, replica.state.read());
     details.counts = replica.job_counts(&state, &key);
     details.paused = (state.consumers.get(&key)).is_some_and(|group| group.definition.settings.paused);
     details

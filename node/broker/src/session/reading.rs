@@ -4,8 +4,7 @@ mod newest;
 
 use std::sync::Arc;
 
-use wiber_protocol::line::add_access_index;
-use wiber_protocol::line::{Consistency, ReadCommand, ReadSelect, ReadStart};
+use wiber_protocol::line::{Consistency, ReadCommand, ReadSelect, ReadStart, add_access_index};
 use wiber_state::{Filter, Query, Selection, Start};
 
 use super::{AccessError, Session};
@@ -88,11 +87,10 @@ pub struct Reading<'a> {
 
 impl Session {
     /// Begins a read. `write` formats each record as a line. The read stops before the lines exceed `read.max_bytes`,
-    /// but it always includes the first record. Only offsets below `before` are read.
+    /// but it always includes the first record.
     pub async fn read<'a>(
         &self,
         read: &'a ReadCommand<'_>,
-        before: u64,
         write: WriteRecord,
         account: Arc<Account>,
     ) -> Result<Reading<'a>, ReadError> {
@@ -108,7 +106,7 @@ impl Session {
         let mut query = Query {
             limit: read.limit,
             filter,
-            end: before,
+            end: read.before.unwrap_or(u64::MAX),
             ..Query::new(topic, Start::AtLeast(1))
         };
         let mut newest = None;

@@ -178,7 +178,7 @@ impl Stream<'_> {
     fn config(&self) -> Result<(StreamConfig, u64), ApiError> {
         let state = self.replica.state();
         let (stream, topic) = state.stream(self.name).ok_or(ApiError::NO_STREAM)?;
-        let settings = topic.settings().map_or_default(Into::into);
+        let settings = topic.settings().cloned().unwrap_or_default();
         let config = StreamConfig::from_definition(&stream.definition).with_settings(&settings);
         Ok((config, stream.revision))
     }

@@ -13,7 +13,7 @@ use wiber_protocol::{
     chat::{
         conversation::people_of,
         message::Event,
-        op::{AmendmentCheck, ChatOp, HEADER_DELETED},
+        op::{ChatOp, HEADER_DELETED},
         update::ChatRole,
     },
     event::EventKind,
@@ -71,6 +71,7 @@ pub enum WriteError {
 
 /// A message that has passed the rights check. The check runs before the body arrives, so the body of a refused message
 /// uses no memory.
+#[derive(Default)]
 pub struct Message {
     topic: String,
     id: Option<String>,
@@ -80,7 +81,6 @@ pub struct Message {
     /// The job's options. `None` if the message is not a job.
     job_op: Option<Box<JobOp>>,
     pub(super) chat_op: Option<Box<ChatOp>>,
-    pub(super) amendment: Option<Box<AmendmentCheck>>,
     pub(super) chat_role: Option<Box<ChatRole>>,
     body_bytes: usize,
     body: Bytes,
@@ -184,14 +184,6 @@ impl Writer {
                 "in a conversation or a room, only an edit or a reaction has this id together with its header",
             )));
         }
-        self.check_chat_message(command).await
-    }
-
-    /// Like [`Self::check_message`], but also accepts an edit or a reaction.
-    pub(super) async fn check_chat_message(
-        &self,
-        command: PublishCommand<'_>,
-    ) -> Result<Message, WriteError> {
         let session = &self.session;
         let key = command.options.key.as_deref();
         session.authorize(SubjectUse::publish(command.topic, key)).await?;
@@ -218,11 +210,26 @@ impl Writer {
             headers: command.headers,
             expect: command.expect,
             options: command.options,
-            job_op: None,
-            chat_op: None,
-            amendment: None,
-            chat_role: None,
-            body: Bytes::new(),
+            ..Message::default()
+        })
+    }
+
+    /// Checks the right to publish and the size of a record whose headers the session has made.
+    pub(super) async fn check_chat_message(
+        &self,
+        channel: &str,
+        id: &str,
+        headers: Vec<(String, String)>,
+        body: Bytes,
+    ) -> Result<Message, WriteError> {
+        self.session.authorize(SubjectUse::publish(channel, None)).await?;
+        Ok(Message {
+            body_bytes: self.check_size(body.len())?,
+            topic: channel.to_owned(),
+            id: Some(id.to_owned()),
+            headers,
+            body,
+            ..Message::default()
         })
     }
 
@@ -284,15 +291,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds a change of a topic. With `purges_jobs`, a purge also cancels the running and delayed jobs of a queue. For a cancellation, see [`Self::cancel`].
-    pub async fn change_topic(
-        &mut self,
-        change: &TopicCommand<'_>,
-        purges_jobs: bool,
-    ) -> Result<(), WriteError> {
+    /// Adds a change of a topic. With `--jobs`, a purge also cancels the running and delayed jobs of a queue. For a cancellation, see [`Self::cancel`].
+    pub async fn change_topic(&mut self, change: &TopicCommand<'_>) -> Result<(), WriteError> {
         let used = match &change.op {
             TopicAction::Cancel { id } => {
-                let request = self.prepare_cancel(change, id, false).await;
+                let request = self.prepare_cancel(change, id).await;
                 return Box::pin(self.cancel(request)).await;
             }
             TopicAction::Purge { key, .. } => SubjectUse::manage(change.topic, key.as_deref()),
@@ -303,7 +306,11 @@ impl Writer {
         let entry = self.session.audit_topic_change(change.topic, &change.op);
         self.audit_next(entry, allowed.map_err(Into::into), is_routine)?;
         self.add(change.topic, |stamper, moment, topic| Record {
-            headers: Vec::from_iter(purges_jobs.then(|| (HEADER_PURGE_JOBS.to_owned(), String::new()))),
+            headers: Vec::from_iter(
+                change
+                    .is_flagged
+                    .then(|| (HEADER_PURGE_JOBS.to_owned(), String::new())),
+            ),
             ..stamper.topic_op(moment, topic, change.id, change.op.clone())
         });
         Ok(())
@@ -453,7 +460,6 @@ impl Writer {
             with_next,
             job_op: message.job_op,
             chat_op: message.chat_op,
-            amendment: message.amendment,
             chat_role: message.chat_role,
             ..message.options.into()
         };

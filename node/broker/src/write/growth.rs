@@ -56,7 +56,6 @@ fn adds_lasting_memory(state: &State, record: &Record, first: &Record) -> bool {
 fn may_create_topic(message: &Record) -> bool {
     let extras = message.extras();
     extras.terms().is_none()
-        && extras.amendment.is_none()
         && extras.chat_role.is_none()
         && extras.stream_message.is_none()
         && extras.schedule_op.is_none()

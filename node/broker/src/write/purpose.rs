@@ -59,7 +59,7 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
             Some(Erasing)
         }
         // An erasure takes a person's reactions back. All other amendments have a client's id.
-        Command::Publish if record.extras().amendment.is_some() && !record.client_id => Some(Erasing),
+        Command::Publish if record.extras().amendment().is_some() && !record.client_id => Some(Erasing),
         Command::Chat(change) => match change {
             ChatChange::Join { person, .. } => state.rooms.participation(topic, person).map(|_| Consuming),
             ChatChange::Block { holds, .. } => holds.then_some(Consuming),

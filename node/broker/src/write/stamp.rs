@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use wiber_protocol::{
-    chat::{op::ChatOp, update::ChatUpdate},
+    chat::op::ChatOp,
     group_op::GroupOp,
     record::{Extras, Record},
     stream_op::StreamOp,
@@ -94,17 +94,6 @@ impl Stamper {
     pub(crate) fn chat_op(&self, topic: &str, op: ChatOp) -> Record {
         let extras = Extras {
             chat_op: Some(Box::new(op)),
-            ..Extras::default()
-        };
-        Record {
-            extras: extras.boxed(),
-            ..self.stamped(&self.moment(), topic.into())
-        }
-    }
-
-    pub(crate) fn chat_update(&self, topic: &str, update: ChatUpdate) -> Record {
-        let extras = Extras {
-            chat_update: Some(Box::new(update)),
             ..Extras::default()
         };
         Record {

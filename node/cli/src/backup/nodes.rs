@@ -99,16 +99,6 @@ impl Download {
                     patience,
                 });
             }
-            StatusCode::NOT_FOUND => {
-                return Err(Refusal {
-                    is_lasting: true,
-                    ..Refusal::from_node(
-                        node,
-                        None,
-                        &"this node has an older version, which makes no such backups",
-                    )
-                });
-            }
             status => (status, timeout(patience, answer.body()).await),
         };
         let text = reason.1.ok().and_then(Result::ok).unwrap_or_default();

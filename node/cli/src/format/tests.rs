@@ -1,9 +1,9 @@
-use wiber_client::RecordLine;
+use wiber_client::RecordDetails;
 
 use super::*;
 
-fn record(text: &str) -> RecordLine {
-    RecordLine {
+fn record(text: &str) -> RecordDetails {
+    RecordDetails {
         topic: "lobby".to_owned(),
         id: "m-1".to_owned(),
         offset: 7,
@@ -14,14 +14,14 @@ fn record(text: &str) -> RecordLine {
         node: "n1".to_owned(),
         log_index: 9,
         text: text.to_owned(),
-        ..RecordLine::default()
+        ..RecordDetails::default()
     }
 }
 
 fn format_text_record(form: FormatKind, for_terminal: bool, text: &str) -> String {
     let mut out = Vec::new();
     let format = Format { form, for_terminal };
-    format.write(&record(text).into(), &mut out).unwrap();
+    format.write(&record(text), &mut out).unwrap();
     String::from_utf8(out).unwrap()
 }
 
@@ -68,7 +68,10 @@ fn json_is_one_line_with_escaped_control_characters() {
     let json = format_text_record(FormatKind::Json, false, text);
     assert!(json.ends_with("}\n"), "{json}");
     assert!(!json.trim_end().contains(char::is_control), "{json:?}");
-    assert_eq!(serde_json::from_str::<RecordLine>(&json).unwrap(), record(text));
+    assert_eq!(
+        serde_json::from_str::<RecordDetails>(&json).unwrap(),
+        record(text)
+    );
 }
 
 #[test]
@@ -88,7 +91,7 @@ fn optional_fields_are_printed_for_records_that_have_them() {
         let mut out = Vec::new();
         let for_terminal = false;
         Format { form, for_terminal }
-            .write(&record.clone().into(), &mut out)
+            .write(&record.clone(), &mut out)
             .unwrap();
         String::from_utf8(out).unwrap()
     };
@@ -107,14 +110,14 @@ fn optional_fields_are_printed_for_records_that_have_them() {
 
 #[test]
 fn binary_data_is_its_bytes_in_a_pipe_and_a_byte_count_for_people() {
-    let record = RecordLine {
+    let record = RecordDetails {
         data: Some("/wA=".to_owned()),
         ..record("\u{fffd}\0")
     };
     let written = |form, for_terminal| {
         let mut out = Vec::new();
         Format { form, for_terminal }
-            .write(&record.clone().into(), &mut out)
+            .write(&record.clone(), &mut out)
             .unwrap();
         out
     };
@@ -127,7 +130,7 @@ fn binary_data_is_its_bytes_in_a_pipe_and_a_byte_count_for_people() {
 
 #[test]
 fn a_key_is_safe_text_in_every_format() {
-    let mut record = RecordDetails::from(record(""));
+    let mut record = record("");
     (record.key, record.ends_key) = (Some("=a\n\u{9b}".to_owned()), true);
     for (form, expected) in [
         (

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use wiber_client::{Client, GroupConfig, GroupLine, JobQuery, Letters};
+use wiber_client::{Client, GroupConfig, GroupDetails, JobQuery, Letters};
 use wiber_protocol::jobs::{QUEUE_GROUP, REPLAY_WARNING};
 
 use super::{
@@ -233,7 +233,7 @@ fn summary(config: &GroupConfig) -> String {
 /// could have advanced since, so the result is capped at `requested`.
 async fn position_after_seek(requested: u64, topic: &str, group: &str, client: &Client) -> u64 {
     let groups = client.groups(Some(topic)).await.unwrap_or_default();
-    let is_it = |line: &&GroupLine| line.topic == topic && line.group == group;
+    let is_it = |line: &&GroupDetails| line.topic == topic && line.group == group;
     // Use only the leader's answer, because another node may not have applied the seek yet. Only the leader reports the
     // number of members.
     let next = groups

@@ -70,7 +70,7 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
         {
             if !std::mem::replace(&mut is_found, true) {
                 print_lines(&[ExportBoundary::Start])?;
-                // Ignore an error: an older node cannot list queues. The warning then lacks the number of jobs.
+                // Ignore an error: the warning then lacks the number of jobs.
                 queues = client.queues().await.unwrap_or_default();
                 warn_of_rooms(&client, pattern).await;
             }
@@ -128,7 +128,7 @@ fn warn_of_jobs(topic: &TopicDetails, queues: &[Queue]) {
                 .saturating_sub(jobs.waiting + jobs.running + jobs.retrying),
         ),
         None if topic
-            .policy
+            .settings
             .as_ref()
             .is_some_and(|of| of.retention == Retention::Done) =>
         {
@@ -166,7 +166,7 @@ async fn export_topic(
     if let Some(count @ 1..) = topic.delayed {
         warn(&format!("{}: left out {count} delayed messages", topic.topic));
     }
-    if let Some(settings) = &topic.policy {
+    if let Some(settings) = &topic.settings {
         print_lines(&[serde_json::json!({"topic": topic.topic, "settings": settings})])?;
     }
     let (name, mut problems) = (&topic.topic, BTreeMap::new());
@@ -181,7 +181,7 @@ async fn export_topic(
         let read = Read::new(name, ReadFrom::Offset(next))
             .limit(u64::MAX)
             .consistency(Consistency::Strong);
-        let mut page = match client.read_page_detailed(&read).await {
+        let mut page = match client.read_page(&read).await {
             Err(ReadError::OffsetOutOfRange { start, .. }) if start > next => {
                 if count > 0 {
                     problems

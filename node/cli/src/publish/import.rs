@@ -22,7 +22,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
 use serde::Deserialize;
 use serde_json::Value;
-use wiber_client::{Client, Discard, TopicAction, TopicChange, TopicChanges, TopicError, TopicPolicy};
+use wiber_client::{Client, Discard, TopicAction, TopicChange, TopicChanges, TopicError, TopicSettings};
 use wiber_protocol::{
     chat::{
         conversation::people_of,
@@ -79,7 +79,7 @@ pub(crate) struct ImportOptions {
 #[serde(deny_unknown_fields)]
 struct SettingsLine {
     topic: String,
-    settings: TopicPolicy,
+    settings: TopicSettings,
 }
 
 #[derive(Default)]
@@ -344,13 +344,13 @@ impl Import {
 /// Creates a topic for the import. Leaves out limits that would make the topic refuse records, because the export can
 /// exceed them. Returns those limits, which the caller must set after the import.
 async fn create(client: &Client, line: Value) -> anyhow::Result<Option<(String, TopicChanges)>> {
-    let known = serde_json::json!(TopicPolicy::default());
+    let known = serde_json::json!(TopicSettings::default());
     for (name, value) in line["settings"].as_object().into_iter().flatten() {
         ensure!(known.get(name).is_some(), "unknown setting `{name}`");
-        TopicPolicy::deserialize(serde_json::json!({name: value})).with_context(|| format!("`{name}`"))?;
+        TopicSettings::deserialize(serde_json::json!({name: value})).with_context(|| format!("`{name}`"))?;
     }
     let SettingsLine { topic, settings } = serde_json::from_value(line)?;
-    let is_created = async |settings: TopicPolicy| {
+    let is_created = async |settings: TopicSettings| {
         let from_one = false;
         match client
             .change_topic(&TopicChange::new(

@@ -8,10 +8,10 @@ use wiber_client::MAX_TOGETHER;
 use wiber_protocol::line::{InputLimits, Line, LineSplitter};
 
 use super::plain_text::{self, PlainText};
-use crate::output::warn;
 
 pub(super) const LINE_TOO_LONG_ERROR: &str =
     "the message has more than 8 MiB; by default, a cluster takes 1 MiB";
+const NUL_ERROR: &str = r"it has NUL bytes; convert UTF-16 without a byte order mark with iconv, pipe items that NUL separates through tr '\0' '\n', or store the bytes unchanged with --whole";
 const NOT_TEXT_ERROR: &str =
     "the message is not UTF-8 text; save the file as UTF-8, or publish its bytes with --whole";
 
@@ -37,8 +37,6 @@ pub(crate) struct Lines {
     number: u64,
     read_bytes: u64,
     has_ended: bool,
-    /// Whether to print a warning for the next line that contains a NUL.
-    warns_of_nul: bool,
     /// Two error texts: the first for a line that is too long, the second for a line that is not valid text.
     errors: [&'static str; 2],
 }
@@ -55,7 +53,6 @@ impl Lines {
             number: 0,
             read_bytes: 0,
             has_ended: false,
-            warns_of_nul: true,
             errors: [LINE_TOO_LONG_ERROR, NOT_TEXT_ERROR],
         }
     }
@@ -64,7 +61,6 @@ impl Lines {
     pub(crate) fn for_json(self) -> Self {
         Self {
             plain: PlainText::for_json(),
-            warns_of_nul: false,
             splitter: LineSplitter::new(8 * InputLimits::LARGEST.line_bytes()),
             errors: [
                 "the line has more than 64 MiB; each record needs a line of its own",
@@ -105,12 +101,12 @@ impl Lines {
                 self.read_bytes += chunk.len() as u64;
                 self.splitter
                     .buffer()
-                    .extend_from_slice(&self.plain.convert(&chunk, false)?);
+                    .extend_from_slice(&self.plain.convert(&chunk, false));
             } else {
                 self.has_ended = true;
                 self.splitter
                     .buffer()
-                    .extend_from_slice(&self.plain.convert(&[], true)?);
+                    .extend_from_slice(&self.plain.convert(&[], true));
                 if !self.splitter.buffer().is_empty() {
                     self.splitter.buffer().extend_from_slice(b"\n");
                 }
@@ -131,19 +127,12 @@ impl Lines {
             let text = match line {
                 Line::TooLong | Line::Body(_) => Err(self.errors[0]),
                 Line::Text(line) => match std::str::from_utf8(&line).map(plain_text::message) {
+                    Ok(Some(text)) if text.contains('\0') => Err(NUL_ERROR),
                     Ok(Some(text)) => Ok(text.to_owned()),
                     Ok(None) => continue,
                     Err(_) => Err(self.errors[1]),
                 },
             };
-            if self.warns_of_nul && text.as_ref().is_ok_and(|text| text.contains('\0')) {
-                self.warns_of_nul = false;
-                warn(&format!(
-                    "line {} is one message with its NUL bytes; {}",
-                    self.number,
-                    plain_text::NUL_SEPARATOR_HINT
-                ));
-            }
             bytes += text.as_ref().map_or(0, String::len);
             batch.push(NumberedLine {
                 number: self.number,

@@ -3,7 +3,7 @@
 use wiber_client::Queue;
 use wiber_protocol::{
     jobs::Difference,
-    settings::{GroupPolicy, Retention, TopicPolicy, Unit},
+    settings::{GroupPolicy, Retention, TopicSettings, Unit},
 };
 
 use crate::{exit::one_line, groups::settings::describe_settings, units};
@@ -36,7 +36,7 @@ pub(super) fn differences(queue: &Queue) -> String {
                 }: &Difference| {
         let field = GroupPolicy::FIELDS
             .iter()
-            .chain(TopicPolicy::FIELDS)
+            .chain(TopicSettings::FIELDS)
             .find(|field| field.name == setting)?;
         let with_unit = |unit, number: u64| {
             if unit == Unit::Ms {

@@ -74,7 +74,7 @@ pub(super) async fn compare_leftovers(
         let read = Read::new(&*new, ReadFrom::Last)
             .limit(1)
             .consistency(Consistency::Strong);
-        let (page, state) = (client.read_page_detailed(&read).await?, export.state());
+        let (page, state) = (client.read_page(&read).await?, export.state());
         if let Some(newest) = page.records.last()
             && state
                 .topics

@@ -2,7 +2,7 @@
 
 use anyhow::bail;
 use clap::Subcommand;
-use wiber_client::{TopicAction, TopicPolicy};
+use wiber_client::{TopicAction, TopicSettings};
 
 use super::{TopicsOptions, change::Target, delayed, show};
 use crate::{exit::usage_error, exit_codes, settings::TopicValues, topic};
@@ -87,7 +87,7 @@ impl Action {
                 from_one,
                 target,
             } => {
-                let settings = TopicPolicy::DEFAULT.with(&settings.0);
+                let settings = TopicSettings::DEFAULT.with(&settings.0);
                 (target, TopicAction::Create { settings, from_one })
             }
             Self::Set { settings, .. } if settings.0.0.is_empty() => {

@@ -39,6 +39,7 @@ impl Target {
             topic: &self.topic,
             op: op.clone(),
             id: None,
+            is_flagged: false,
         });
         command
             .write(&mut Vec::new())

@@ -36,7 +36,7 @@ fn lines(topic: &TopicDetails) -> Vec<String> {
         line("keys", topic.keys.unwrap_or(0)),
         line("delayed", topic.delayed.unwrap_or(0)),
     ];
-    match &topic.policy {
+    match &topic.settings {
         Some(settings) => lines.extend(
             settings
                 .all()

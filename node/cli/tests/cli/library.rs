@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::Semaphore, task::JoinHandle, time::timeout};
-use wiber_client::{Client, ClientOptions, Publish, Read, RecordLine};
+use wiber_client::{Client, ClientOptions, Publish, Read, RecordDetails};
 use wiber_protocol::config::ClusterConfig;
 
 use crate::cluster::{Cluster, TIMEOUT, wait_for};
@@ -87,7 +87,7 @@ pub(crate) async fn publish_all(client: &Client, topic: &str, numbers: std::ops:
     }
 }
 
-pub(crate) async fn read_all(client: &Client, read: Read) -> Vec<RecordLine> {
+pub(crate) async fn read_all(client: &Client, read: Read) -> Vec<RecordDetails> {
     let mut records = client.read_all(read);
     let mut all = Vec::new();
     while let Some(record) = records.next().await.expect("a record") {

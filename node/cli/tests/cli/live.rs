@@ -10,7 +10,7 @@ use std::{
 
 use tokio::time::sleep;
 use wiber_client::{
-    Client, Consistency, GroupOptions, Publish, PublishError, Read, ReadFrom, RecordLine, Subscribe,
+    Client, Consistency, GroupOptions, Publish, PublishError, Read, ReadFrom, RecordDetails, Subscribe,
     SubscribeStart, SubscriptionEvent,
 };
 
@@ -166,14 +166,14 @@ async fn subscriptions_have_no_gaps_or_repeats_during_failovers() {
         *next += 1;
     }
     assert_eq!(next.len(), 3);
-    let place = |record: &RecordLine| (record.corrected_us, record.logical_time, record.node.clone());
+    let place = |record: &RecordDetails| (record.corrected_us, record.logical_time, record.node.clone());
     let in_order: Vec<_> = by_origin
         .iter()
         .filter(|record| !record.late)
         .map(place)
         .collect();
     assert!(in_order.is_sorted());
-    let times = |records: &[RecordLine]| -> BTreeSet<u64> {
+    let times = |records: &[RecordDetails]| -> BTreeSet<u64> {
         records.iter().map(|record| record.logical_time).collect()
     };
     assert_eq!(times(&by_origin), times(&many), "each once");
@@ -188,7 +188,7 @@ async fn requests_are_answered_during_a_failover() {
         .map(|_| {
             let client = client(&cluster);
             tokio::spawn(async move {
-                let answer = async |request: RecordLine| Some(request.text.to_uppercase());
+                let answer = async |request: RecordDetails| Some(request.text.to_uppercase());
                 client.serve("shout", "s", GroupOptions::new(), answer).await
             })
         })

@@ -10,7 +10,7 @@ use std::{
 };
 
 use tokio::time::{sleep, timeout};
-use wiber_client::{GroupLine, GroupOptions, Member, MemberEvent, Read, ReadFrom, SubscribeStart};
+use wiber_client::{GroupDetails, GroupOptions, Member, MemberEvent, Read, ReadFrom, SubscribeStart};
 
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::library::{Throttle, body, client, publish_all, read_all, with_timeout};
@@ -51,7 +51,7 @@ async fn a_group_processes_every_record_during_a_failover() {
         })
         .collect();
     let looker = client(&cluster);
-    let until = async |is_so: &dyn Fn(&GroupLine) -> bool| loop {
+    let until = async |is_so: &dyn Fn(&GroupDetails) -> bool| loop {
         match &looker.groups(Some("t")).await.expect("a list")[..] {
             [group] if is_so(group) => break,
             _ => sleep(Duration::from_millis(2)).await,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
-use wiber_client::{Client, ClientOptions, GroupOptions, Member, MemberEvent, RecordLine, SubscribeStart};
+use wiber_client::{Client, ClientOptions, GroupOptions, Member, MemberEvent, RecordDetails, SubscribeStart};
 use wiber_protocol::config::ClusterConfig;
 
 use crate::{
@@ -35,7 +35,7 @@ async fn event(member: &mut Member) -> MemberEvent {
     event.expect("it happens in time").expect("the group is there")
 }
 
-async fn record(member: &mut Member) -> RecordLine {
+async fn record(member: &mut Member) -> RecordDetails {
     match event(member).await {
         MemberEvent::Record(record) => *record,
         event => panic!("{event:?}"),

@@ -131,7 +131,7 @@ fn a_binary_message_has_headers_and_is_stored_only_at_its_expected_offset() {
         "the id is checked before the offset"
     );
     let read = cluster.stdout_of(&["history", "t", "--json"]);
-    let record: wiber_client::RecordLine = serde_json::from_str(&read).expect("a record");
+    let record: wiber_client::RecordDetails = serde_json::from_str(&read).expect("a record");
     assert_eq!(record.body().expect("base64"), bytes);
     let piped = cluster.wiber(&["history", "t", "-f", "%s"]);
     assert_eq!(piped.stdout, bytes);

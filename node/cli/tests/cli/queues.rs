@@ -282,7 +282,7 @@ async fn the_library_defers_runs_cancels_and_lists_jobs() {
         ..JobCounts::default()
     };
     assert_eq!(client.queues().await.unwrap()[0].counts, counts);
-    let listed = &client.groups_detailed(None).await.unwrap()[0];
+    let listed = &client.groups(None).await.unwrap()[0];
     assert_eq!((listed.counts, listed.paused), (Some(counts), true));
     assert_eq!(
         client.group("q", "other").resume().await,

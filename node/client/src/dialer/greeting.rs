@@ -54,7 +54,7 @@ pub(super) async fn greet(
 async fn exchange_greeting(
     mut incoming: Incoming,
     mut outgoing: Outgoing,
-    mut name: Option<ConnectionName>,
+    name: Option<ConnectionName>,
 ) -> Result<GreetedConnection, OpenError> {
     let mut commands = b"NODES\nFORMAT\n".to_vec();
     if let Some(name) = name {
@@ -83,9 +83,7 @@ async fn exchange_greeting(
         let line = next_line(&mut incoming, &mut received)
             .await
             .map_err(OpenError::Failed)?;
-        if line == "ERR unknown" {
-            name = None;
-        } else if WorkReply::parse(&line) != Some(WorkReply::Named(true)) {
+        if WorkReply::parse(&line) != Some(WorkReply::Named(true)) {
             return Err(OpenError::Failed(ConnectionError::from_answer(&line)));
         }
     }

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use wiber_protocol::line::RecordLine;
+use wiber_protocol::line::RecordDetails;
 
 use crate::dialer::ClusterId;
 
@@ -52,7 +52,7 @@ impl Deliveries {
     }
 
     /// Records that the program has received `record`.
-    pub(super) fn on_record_taken(&self, record: &RecordLine) {
+    pub(super) fn on_record_taken(&self, record: &RecordDetails) {
         let mut state = self.lock();
         let (0, Some(taken)) = (state.untold, &mut state.taken) else {
             return;

@@ -414,11 +414,6 @@ impl MemberTask {
                 self.complete_oldest_nack(matches!(reply, Reply::Nacked { .. }));
                 return Ok(None);
             }
-            // Some earlier releases do not know `STOP`, `HOLD` and `TAKEN`.
-            _ if *joined && line == "ERR unknown" => {
-                self.complete_oldest_nack(false);
-                return Ok(None);
-            }
             Some(Reply::Skipped { first, last, .. }) => MemberEvent::Skipped { first, last },
             Some(
                 Reply::Ended {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use wiber_protocol::jobs::{HEADER_JOB_GROUP, HEADER_JOB_OFFSET, QUEUE_GROUP, RESULTS_PREFIX};
 
 pub use self::wait::AwaitedResult;
-use crate::{Client, Publish, Published, QueueHandle, RecordDetails, RecordLine, ResultError};
+use crate::{Client, Publish, Published, QueueHandle, RecordDetails, ResultError};
 
 /// The header that requests a result for a job. Its value is the result's time to live in milliseconds.
 pub const HEADER_RESULT_TTL: &str = "result-ttl-ms";
@@ -25,7 +25,7 @@ fn results_topic(topic: &str) -> String {
 /// Returns how long the result of `job` is to be kept, or `None` if the job asks for no result. If the header is not a
 /// positive number, returns [`DEFAULT_RESULT_TTL`]. Returns `None` for a dead letter: it inherits its job's header, but
 /// nobody waits for its result.
-pub fn result_ttl_of(job: &RecordLine) -> Option<Duration> {
+pub fn result_ttl_of(job: &RecordDetails) -> Option<Duration> {
     let header = job.headers.get(HEADER_RESULT_TTL);
     let ms = header.filter(|_| !job.topic.starts_with("dead."))?.parse().ok();
     Some(
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn any_value_of_the_header_asks_for_a_result() {
-        let mut job = RecordLine::default();
+        let mut job = RecordDetails::default();
         assert_eq!(result_ttl_of(&job), None);
         for (value, ms) in [("250", 250), ("yes", 3_600_000), ("0", 3_600_000)] {
             job.headers.insert(HEADER_RESULT_TTL.to_owned(), value.to_owned());

@@ -8,7 +8,7 @@ use wiber_protocol::line::{Command, Consistency, OriginLine, Reply};
 
 use super::{Read, ReadError, ReadFrom};
 use crate::{
-    DetailedPage, Inner,
+    Inner, ReadPage,
     connection_error::ConnectionError,
     dialer::ClusterId,
     link::Answer,
@@ -27,7 +27,7 @@ pub(crate) struct AnsweringNode {
 }
 
 impl Inner {
-    pub(crate) async fn read_page(&self, read: &Read) -> Result<DetailedPage, ReadError> {
+    pub(crate) async fn read_page(&self, read: &Read) -> Result<ReadPage, ReadError> {
         Ok(self.read_with_source(read).await?.0)
     }
 
@@ -62,10 +62,7 @@ impl Inner {
         ))
     }
 
-    pub(crate) async fn read_with_source(
-        &self,
-        read: &Read,
-    ) -> Result<(DetailedPage, AnsweringNode), ReadError> {
+    pub(crate) async fn read_with_source(&self, read: &Read) -> Result<(ReadPage, AnsweringNode), ReadError> {
         let command = read.encode()?;
         let until = Instant::now() + self.options.read_timeout;
         // Retries end at this time, because an election is normally over by then.
@@ -182,14 +179,14 @@ impl Inner {
     }
 }
 
-fn judge_page_answer(topic: &str, Answer { records, reply, .. }: Answer) -> ReadVerdict<DetailedPage> {
+fn judge_page_answer(topic: &str, Answer { records, reply, .. }: Answer) -> ReadVerdict<ReadPage> {
     let page = match Reply::parse(&reply) {
         Some(Reply::ReadEnd {
             high_watermark,
             log_start_offset,
             consistency,
             next_offset,
-        }) => DetailedPage {
+        }) => ReadPage {
             records,
             high_watermark,
             log_start_offset,

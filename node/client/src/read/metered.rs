@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use wiber_protocol::line::{Consistency, MAX_READ_BYTES, MAX_READ_RECORDS};
 
 use super::{Read, ReadError, ReadFrom};
-use crate::{DetailedPage, Inner, Meter, Need, Room};
+use crate::{Inner, Meter, Need, ReadPage, Room};
 
 /// See [`Need::Page`].
 const SMALL_PAGE_BYTES: usize = 1 << 20;
@@ -34,11 +34,7 @@ impl Inner {
 
     /// Reads a page within the meter's budget. While the cluster has no majority, a strong read waits without reserving
     /// memory, so that local reads can use that memory.
-    pub(super) async fn read_metered(
-        &self,
-        meter: &dyn Meter,
-        read: &Read,
-    ) -> Result<DetailedPage, ReadError> {
+    pub(super) async fn read_metered(&self, meter: &dyn Meter, read: &Read) -> Result<ReadPage, ReadError> {
         if read.consistency == Consistency::Strong {
             if let Some(result) = self
                 .while_records_arrive(self.read_with_reservation(meter, read))
@@ -65,7 +61,7 @@ impl Inner {
 
     /// Reserves memory for a page, and reads the page. If memory is short, first tries a small page, which is usually
     /// enough. Only if it is not, waits for the memory for a large page.
-    async fn read_with_reservation(&self, meter: &dyn Meter, read: &Read) -> Result<DetailedPage, ReadError> {
+    async fn read_with_reservation(&self, meter: &dyn Meter, read: &Read) -> Result<ReadPage, ReadError> {
         if read.max_bytes <= SMALL_PAGE_BYTES || read.limit == 1 {
             let _room = reserve_memory(meter, Need::Page).await?;
             return self.read_page(read).await;
@@ -89,7 +85,7 @@ impl Inner {
 impl Read {
     /// Returns whether `page` might have been cut short by the byte limit, so that a higher limit could return more
     /// records.
-    fn may_have_more_than(&self, page: &DetailedPage) -> bool {
+    fn may_have_more_than(&self, page: &ReadPage) -> bool {
         let has_older = self.from == ReadFrom::Last && page.first_offset() > page.log_start_offset.max(1);
         (1..self.limit.min(MAX_READ_RECORDS)).contains(&(page.records.len() as u64))
             && (has_older || page.next_offset <= page.high_watermark)

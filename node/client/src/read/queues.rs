@@ -49,6 +49,6 @@ impl Inner {
         Ok(answer
             .groups
             .iter()
-            .any(|found| found.line.topic == topic && found.line.group == QUEUE_GROUP))
+            .any(|found| found.topic == topic && found.group == QUEUE_GROUP))
     }
 }

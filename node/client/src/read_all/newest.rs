@@ -8,7 +8,7 @@ use std::{collections::VecDeque, ops::Range};
 use wiber_protocol::line::ReadSelect;
 
 use super::ReadAll;
-use crate::{DetailedPage, ReadError, ReadFrom};
+use crate::{ReadError, ReadFrom, ReadPage};
 
 impl ReadAll {
     /// Finds where the newest records begin, in a topic with the offsets `start..=end`. Returns that offset, and the
@@ -17,7 +17,7 @@ impl ReadAll {
         &mut self,
         start: u64,
         end: u64,
-    ) -> Result<(u64, Option<DetailedPage>), ReadError> {
+    ) -> Result<(u64, Option<ReadPage>), ReadError> {
         let count = self.read.limit;
         let guess = (end + 1).saturating_sub(count).max(start);
         if guess == start || count == 0 {

@@ -16,7 +16,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::{
     denial,
-    line::{HEADER_CORRELATION_ID, RecordLine, SubscribeStart},
+    line::{HEADER_CORRELATION_ID, RecordDetails, SubscribeStart},
 };
 
 use super::RequestError;
@@ -44,7 +44,7 @@ pub(super) struct OpenInbox {
 }
 
 /// The requests that wait for a reply, by correlation id. Dropping a [`PendingRequest`] removes its request.
-type WaitingRequests = Arc<Mutex<HashMap<String, oneshot::Sender<RecordLine>>>>;
+type WaitingRequests = Arc<Mutex<HashMap<String, oneshot::Sender<RecordDetails>>>>;
 
 impl Inbox {
     /// Starts the subscription to the inbox if necessary, and waits until it is ready.
@@ -102,8 +102,8 @@ impl OpenInbox {
 
 /// Locks the map of waiting requests. Ignores a poisoned lock, because no code panics while it holds the lock.
 fn lock(
-    waiting: &Mutex<HashMap<String, oneshot::Sender<RecordLine>>>,
-) -> std::sync::MutexGuard<'_, HashMap<String, oneshot::Sender<RecordLine>>> {
+    waiting: &Mutex<HashMap<String, oneshot::Sender<RecordDetails>>>,
+) -> std::sync::MutexGuard<'_, HashMap<String, oneshot::Sender<RecordDetails>>> {
     waiting.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -197,12 +197,12 @@ impl ReplyDispatcher {
 pub(super) struct PendingRequest {
     id: String,
     waiting: WaitingRequests,
-    receiver: oneshot::Receiver<RecordLine>,
+    receiver: oneshot::Receiver<RecordDetails>,
 }
 
 impl PendingRequest {
     /// Waits for the first reply. Cancel safe. Must not be called again after it has returned.
-    pub(super) async fn reply(&mut self) -> RecordLine {
+    pub(super) async fn reply(&mut self) -> RecordDetails {
         match (&mut self.receiver).await {
             Ok(reply) => reply,
             // This cannot happen: the sender is dropped only after it has sent a reply, or together with `self`.

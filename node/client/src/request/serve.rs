@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, future::OptionFuture, stream::FuturesUnordered};
 use wiber_protocol::{
     denial,
-    line::{LineError, RecordDetails, RecordLine},
+    line::{LineError, RecordDetails},
 };
 
 use super::ReplyError;
@@ -32,7 +32,7 @@ pub enum ServeError {
     Ack(#[from] AckError),
 }
 
-fn request_identity(request: &RecordLine) -> (u64, String) {
+fn request_identity(request: &RecordDetails) -> (u64, String) {
     (request.offset, request.id.clone())
 }
 
@@ -59,9 +59,9 @@ impl Client {
     ///
     /// ```no_run
     /// # async fn example(client: wiber_client::Client) {
-    /// use wiber_client::{GroupOptions, RecordLine};
+    /// use wiber_client::{GroupOptions, RecordDetails};
     ///
-    /// let shout = async |request: RecordLine| Some(request.text.to_uppercase());
+    /// let shout = async |request: RecordDetails| Some(request.text.to_uppercase());
     /// tokio::spawn(async move { client.serve("shout", "shouters", GroupOptions::new(), shout).await });
     /// # }
     /// ```
@@ -73,7 +73,7 @@ impl Client {
         topic: &str,
         group: &str,
         options: GroupOptions,
-        mut answer: impl FnMut(RecordLine) -> R,
+        mut answer: impl FnMut(RecordDetails) -> R,
     ) -> Result<(), ServeError> {
         let mut member = self.join(topic, group, options)?;
         let handle = member.handle();
@@ -123,7 +123,7 @@ impl Client {
                         continue;
                     }
                     computing.insert(request_identity(&request));
-                    let body = answer(request.line.clone());
+                    let body = answer((*request).clone());
                     answers.push(self.answer_one(&handle, request, run_with_lease(lease, body)));
                 }
                 Some(Detailed::Other(MemberEvent::Ended { reason })) => {
@@ -150,7 +150,7 @@ impl Client {
     async fn try_answer<B: Into<Bytes>>(
         &self,
         handle: &MemberHandle,
-        request: &RecordLine,
+        request: &RecordDetails,
         body: impl Future<Output = Option<B>>,
     ) -> Result<(), ServeError> {
         let Some(body) = body.await else {

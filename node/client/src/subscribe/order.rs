@@ -86,7 +86,7 @@ impl ReorderBuffer {
 
 fn set_late_flag(released: Released<HeldRecord>) -> Box<RecordDetails> {
     let (mut record, _) = released.item;
-    record.line.late = released.late;
+    record.late = released.late;
     record
 }
 

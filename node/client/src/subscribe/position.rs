@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use wiber_protocol::line::{RecordLine, SubscribeStart};
+use wiber_protocol::line::{RecordDetails, SubscribeStart};
 
 use crate::connection_error::ConnectionError;
 
@@ -87,12 +87,12 @@ impl Position {
 
     /// Moves the position past `record`. Returns an error if the record lies before the position. Offsets may be
     /// missing, because nodes skip replaced, purged and expired records.
-    pub(super) fn accept(&mut self, record: &RecordLine) -> Result<(), ConnectionError> {
+    pub(super) fn accept(&mut self, record: &RecordDetails) -> Result<(), ConnectionError> {
         match self {
             Self::Offset(next) if record.offset >= *next => *next = record.offset.saturating_add(1),
             Self::After(last) if record.logical_time > *last => *last = record.logical_time,
             expected => {
-                let RecordLine {
+                let RecordDetails {
                     offset,
                     logical_time,
                     topic,
@@ -121,11 +121,11 @@ impl fmt::Display for Position {
 mod tests {
     use super::*;
 
-    fn record(offset: u64, logical_time: u64) -> RecordLine {
-        RecordLine {
+    fn record(offset: u64, logical_time: u64) -> RecordDetails {
+        RecordDetails {
             offset,
             logical_time,
-            ..RecordLine::default()
+            ..RecordDetails::default()
         }
     }
 

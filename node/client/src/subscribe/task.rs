@@ -15,10 +15,7 @@ use tokio::{
 };
 use wiber_protocol::{
     denial,
-    line::{
-        Command, Ended, KeySubscribeCommand, Keys, OriginLine, RecordDetails, Reply, SubscribeCommand,
-        SubscribeStart,
-    },
+    line::{Command, Ended, Keys, OriginLine, RecordDetails, Reply, SubscribeCommand, SubscribeStart},
     pattern::Pattern,
 };
 
@@ -162,15 +159,13 @@ impl SubscriptionTask {
     /// records after that position, and gets those that remain.
     fn subscribe(&mut self, wire: &mut Wire, kept: bool) -> Result<(), ConnectionError> {
         let topic = self.pattern.as_str();
-        let command = KeySubscribeCommand {
-            subscribe: SubscribeCommand {
-                table: self.table_end.is_some(),
-                kept,
-                ..SubscribeCommand::new(topic, self.position.start())
-            },
+        wire.queue(&Command::Subscribe(SubscribeCommand {
+            table: self.table_end.is_some(),
+            kept,
             keys: self.keys.clone(),
-        };
-        wire.queue_with(|out| command.write_with_deletions(self.deletions, out))?;
+            deletions: self.deletions,
+            ..SubscribeCommand::new(topic, self.position.start())
+        }))?;
         if let Some(unconfirmed) = &mut self.unconfirmed {
             unconfirmed.clone_from(&self.origin);
             wire.queue(&Command::Origin { topic })?;

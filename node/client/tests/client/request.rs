@@ -3,7 +3,7 @@
 use std::{sync::Mutex, time::Duration};
 
 use tokio::sync::Notify;
-use wiber_client::{GroupOptions, RecordLine, ReplyError, RequestError, ServeError};
+use wiber_client::{GroupOptions, RecordDetails, ReplyError, RequestError, ServeError};
 
 use crate::support::{
     DEADLINE, FakeNode, NodeConnection, client, dead_node, options, record, within_timeout,
@@ -132,7 +132,7 @@ async fn without_an_inbox_the_request_is_not_published() {
         panic!("there is no node")
     };
     assert!(reason.contains("cannot connect"), "{reason}");
-    let no_request = client.reply(&RecordLine::default(), "hi").await;
+    let no_request = client.reply(&RecordDetails::default(), "hi").await;
     assert_eq!(no_request, Err(ReplyError::NoRequest));
 }
 
@@ -186,7 +186,7 @@ async fn a_request_is_acknowledged_when_its_reply_is_stored() {
         member.expect("NACK t g 3").await;
         member.send("OK nacked t g 3\nENDED t no_group").await;
     };
-    let answer = async |request: RecordLine| {
+    let answer = async |request: RecordDetails| {
         let is_wanted = request.offset != 3;
         is_wanted.then(|| request.text.to_uppercase())
     };
@@ -225,7 +225,7 @@ async fn answers_are_computed_concurrently_up_to_max_in_flight() {
         }
         member.send("ENDED t no_group").await;
     };
-    let answer = async |request: RecordLine| {
+    let answer = async |request: RecordDetails| {
         begun.lock().expect("no panic").push(request.offset);
         may_end[at(request.offset)].notified().await;
         Some("done")

@@ -9,11 +9,11 @@ use std::{
 use anyhow::{Context as _, anyhow, ensure};
 use wiber_protocol::{
     chat::{
+        calls::Action,
         conversation::{people_of, side_of},
         import::{Content, ImportedParticipant, ImportedRecord, MAX_OWN_RUNS, Step, StepKind},
         labels::{Json, SettingsChange},
         message::{MAX_KEYS_OF_MESSAGE, MAX_KEYS_OF_PERSON, Reacted},
-        requests::Action,
         rooms::{Grant, MAX_PARTICIPANTS, RightSet},
     },
     line::LineError,

@@ -9,8 +9,10 @@ use std::{
 };
 
 use wiber_broker::{Timings, clock::Clock};
-use wiber_protocol::config::{ClusterConfig, Limits, NetworkKind, NodeSpec, Retention};
-use wiber_protocol::upkeep::OLDEST_SERVED_FORMAT;
+use wiber_protocol::{
+    config::{ClusterConfig, Limits, NetworkKind, NodeSpec, Retention},
+    upkeep::OLDEST_SERVED_FORMAT,
+};
 use wiber_state::WindowLimits;
 
 use crate::{

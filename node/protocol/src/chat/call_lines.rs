@@ -1,16 +1,11 @@
 //! The calls that a backend can also make with a line: `SEND`, `ROOM`, `ROOMS`, `BLOCK`, `UNBLOCK`, `DELETE` and `ERASE`.
-//! `CALL` makes the later calls, with the name and the JSON that they have on the users' port.
-
-use std::collections::BTreeMap;
-
-use serde_json::json;
+//! `CALL` makes the calls of [the table](super::calls::CALLS), by their name and with their JSON.
 
 use crate::{
     chat::{
-        calls::{Call, NewMessage, Position, Reply},
+        calls::{Call, Deletion, NewMessage, Position, Request, Response},
         data::Data,
         people::push_json,
-        requests::{Request, Response},
         rooms::{DEFAULT_PAGE, GrantChange},
     },
     line::{
@@ -24,9 +19,6 @@ const USAGE_SEND: LineError =
 const USAGE_ROOM: LineError = LineError::Usage(
     "ROOM ADD <room> <person> [--allow <rights>] [--history all|since_joining], ROOM REMOVE <room> <person>, or \
      ROOM LIST <room> [--after <person>] [--limit <n>]",
-);
-const USAGE_CALL: LineError = LineError::Usage(
-    "CALL edit|react|messages|set|blocks|report|room|set_room|unread_total|export|import <JSON object>",
 );
 const USAGE_ROOMS: LineError = LineError::Usage("ROOMS [--after <room>] [--limit <n>]");
 const USAGE_BLOCK: LineError = LineError::Usage("BLOCK <person> <other>, or UNBLOCK <person> <other>");
@@ -109,7 +101,7 @@ impl<'a> Words<'a> {
 
     fn room_call(&mut self) -> Result<Request, LineError> {
         let (action, room) = (self.word()?, self.word()?.to_owned());
-        Ok(Request::Call(match action {
+        Ok(match action {
             "ADD" => {
                 let person = self.person()?;
                 let [allow, history] = self.options(["--allow", "--history"])?;
@@ -117,16 +109,16 @@ impl<'a> Words<'a> {
                     allow: allow.map(str::parse).transpose().map_err(LineError::Usage)?,
                     history: history.map(str::parse).transpose().map_err(LineError::Usage)?,
                 };
-                return Ok(Request::add_participant(room, person, change));
+                Request::Add { room, person, change }
             }
-            "REMOVE" => Call::Leave {
+            "REMOVE" => Request::Leave {
                 room,
                 person: self.person()?,
                 is_own: false,
             },
             "LIST" => {
                 let (after, limit) = self.page()?;
-                Call::Participants {
+                Request::Participants {
                     room,
                     after: after.map(percent_decode).transpose()?,
                     limit,
@@ -134,7 +126,7 @@ impl<'a> Words<'a> {
                 }
             }
             _ => return Err(self.usage),
-        }))
+        })
     }
 }
 
@@ -152,30 +144,31 @@ fn parse(line: &[u8]) -> Result<Request, LineError> {
     };
     let mut words = Words { rest, usage };
     let request = match verb {
-        "SEND" => Call::Send(words.message()?).into(),
+        "SEND" => Request::Send(words.message()?),
         "ROOM" => words.room_call()?,
         "ROOMS" => {
             let (after, limit) = words.page()?;
-            Request::Call(Call::Rooms {
+            Request::Rooms {
                 after: after.map(str::to_owned),
                 limit,
-            })
+            }
         }
-        "DELETE" => Request::Call(Call::Delete {
+        "DELETE" => Request::Delete(Deletion {
             topic: words.word()?.to_owned(),
             offset: parse_number(words.word()?)?,
+            epoch: String::new(),
             caller: None,
         }),
-        "ERASE" => Request::Call(Call::Erase {
+        "ERASE" => Request::Erase {
             person: words.person()?,
             messages: words.flag("--messages"),
-        }),
-        _ => Request::Call(Call::Block {
+        },
+        _ => Request::Block {
             blocker: words.person()?,
             blocked: words.person()?,
             holds: verb == "BLOCK",
             is_own: false,
-        }),
+        },
     };
     expect_no_more_words(words.rest, usage)?;
     request.check().map(|()| request)
@@ -187,40 +180,27 @@ pub fn parse_request(line: &[u8]) -> Result<Request, String> {
         return parse(line).map_err(|error| error.to_string());
     };
     let (name, arguments) = next_word(rest);
-    let request = Request::from_json(name, arguments.as_bytes()).ok_or_else(|| USAGE_CALL.to_string())?;
-    request.map_err(|reason| format!("ERR usage: {}", reason.replace(char::is_control, " ")))
+    let Some((call, _)) = Call::of_backend().find(|(call, _)| call.name == name) else {
+        let names: Vec<&str> = Call::of_backend().map(|(call, _)| call.name).collect();
+        return Err(format!("ERR usage: CALL {} <JSON object>", names.join("|")));
+    };
+    let request = call.ask_as_backend(arguments.as_bytes());
+    request.map_err(|unfit| format!("ERR usage: {}", unfit.to_string().replace(char::is_control, " ")))
 }
 
-/// Appends the answer to `CALL`, with its line end.
-pub fn write_response(response: &Response, out: &mut Vec<u8>) {
+/// Appends the answer to one of these lines, with its end. `sent_id` is the id of the message, if the line was `SEND`.
+pub fn write_response(response: &Response, sent_id: Option<&str>, out: &mut Vec<u8>) {
     match response {
-        Response::Reply(reply) | Response::Labelled(_, reply) => write_reply(reply, out),
         Response::Failed(failure) => push_fmt(out, format_args!("{failure}\n")),
-        Response::Stored(stored) => push_json(out, "OK result", stored),
-        Response::Messages(page) => push_json(out, "OK result", page),
-        Response::RoomData(data) => push_json(out, "OK result", &BTreeMap::from([("data", data)])),
-        Response::Blocks(page) => push_json(out, "OK result", page),
-        Response::UnreadTotal(total) => push_json(out, "OK result", &json!({"unread_total": total})),
-        Response::Reported(reported) => push_json(out, "OK result", reported),
-        Response::Exported(page) => push_json(out, "OK result", page),
-        Response::ImportedLines(summary) => push_json(out, "OK result", summary),
-        // No line asks for these.
-        Response::Unread(_) | Response::Rows(_) | Response::Imported(_) => LineError::Unknown.write(out),
-    }
-}
-
-/// Appends the answer to one of these calls, with its line end.
-pub fn write_reply(reply: &Reply, out: &mut Vec<u8>) {
-    match reply {
-        Reply::Line(line) => push_fmt(out, format_args!("{line}\n")),
-        Reply::Declined(cause) => push_fmt(out, format_args!("{}\n", cause.line())),
-        Reply::Changed(has_changed) => push_fmt(out, format_args!("OK changed {has_changed}\n")),
-        Reply::Joined(participant) => push_json(out, "OK participant", participant),
-        Reply::Erased(erased) => push_json(out, "OK erased", erased),
-        Reply::Participants(page) => push_json(out, "OK participants", page),
-        Reply::Rooms(page) => push_json(out, "OK rooms", page),
-        // No line asks for the other replies.
-        _ => LineError::Unknown.write(out),
+        Response::Stored(stored) if let Some(id) = sent_id => {
+            push_fmt(out, format_args!("{}\n", stored.line(id)));
+        }
+        Response::Changed(has_changed) => push_fmt(out, format_args!("OK changed {has_changed}\n")),
+        Response::Joined(participant) => push_json(out, "OK participant", participant),
+        Response::Erased(erased) => push_json(out, "OK erased", erased),
+        Response::Participants(page) => push_json(out, "OK participants", page),
+        Response::Rooms(page) => push_json(out, "OK rooms", page),
+        response => push_json(out, "OK result", response),
     }
 }
 
@@ -231,7 +211,7 @@ mod tests {
     #[test]
     fn a_text_gets_its_sender_and_other_json_stays_as_it_is() {
         let body = |line: &str| match parse(line.as_bytes())? {
-            Request::Call(Call::Send(message)) => Ok((
+            Request::Send(message) => Ok((
                 message.body,
                 message.is_quiet,
                 message.seen.map(|seen| seen.offset),

@@ -13,7 +13,7 @@ use crate::{
     },
     codec::Compact,
     job_op::HEADER_CONTENT_TYPE,
-    line::RecordLine,
+    line::RecordDetails,
     record::Record,
     wire,
 };
@@ -219,7 +219,7 @@ impl Event {
         Self::find(&record.id, |name| record.header(name))
     }
 
-    pub fn of_line(record: &RecordLine) -> Option<Self> {
+    pub fn of_line(record: &RecordDetails) -> Option<Self> {
         Self::find(&record.id, |name| record.headers.get(name).map(String::as_str))
     }
 

@@ -5,6 +5,7 @@ mod offset_runs;
 use std::sync::Arc;
 
 pub use self::offset_runs::OffsetRuns;
+use super::update::ChatUpdate;
 use crate::{
     chat::grant::Grant,
     codec::{Compact, Fixed},
@@ -34,8 +35,7 @@ pub const MAX_APP_QUEUES: usize = 8;
 
 /// Returns the offset of the deleted message, if a record with this id and this [`HEADER_DELETED`] is a notice.
 ///
-/// The header alone makes no notice. Any publisher can set it in an ordinary topic, and could before 0.5.0 also in a
-/// conversation.
+/// The header alone makes no notice. Any publisher can set it in an ordinary topic, and old conversations can have it, too.
 pub fn deleted_offset(id: &str, header: Option<&str>) -> Option<u64> {
     let hash = id.strip_prefix(NOTICE_ID_PREFIX)?;
     let is_hash = hash.len() == NOTICE_ID_HEX_DIGITS && hash.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -64,27 +64,43 @@ pub enum ChatOp {
         read: u64,
         created: u64,
     },
-    /// The record is a notice, and deletes the message at `target`, if the topic was created by the log entry `created`.
-    Delete {
-        target: u64,
-        created: u64,
-    },
+    /// The record is a notice that deletes messages.
+    Delete(Notice),
     /// The record is the job for the message just before [`Advance::to`].
     Announce(Advance),
     Change(ChatChange),
+    /// The record is an edit or a reaction.
+    Amend(AmendmentCheck),
+    Update(ChatUpdate),
 }
 
 impl ChatOp {
     /// Returns whether the record deletes messages, and tells readers so.
     pub fn is_notice(&self) -> bool {
-        matches!(self, Self::Delete { .. })
+        matches!(self, Self::Delete(_))
+    }
+
+    /// Returns the oldest log format that can store the operation.
+    pub(crate) fn log_format(&self) -> u32 {
+        match self {
+            Self::Amend(_) | Self::Update(_) | Self::Delete(Notice { erasure: Some(_), .. }) => {
+                HISTORY_FORMAT
+            }
+            _ => PARTICIPANTS_FORMAT,
+        }
     }
 }
 
-/// Makes a [`ChatOp::Delete`] the notice of an erasure in a room. It then also deletes the messages at the offsets
+/// Deletes the message at `target`, if the topic was created by the log entry `created`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Notice {
+    pub target: u64,
+    pub created: u64,
+    pub erasure: Option<Erasure>,
+}
+
+/// Makes a [`Notice`] that of an erasure in a room. It then also deletes the messages at the offsets
 /// `earlier`, and the room's previous notice of an erasure.
-///
-/// This is not a variant of [`ChatOp`], because released programs may match that enum exhaustively.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Erasure {
     pub earlier: OffsetRuns,
@@ -204,10 +220,13 @@ wire! { Compact:
         0 => Send { is_user, seen },
         1 => Read { person, offset, created },
         2 => Adopt { side, record, read, created },
-        3 => Delete { target, created },
+        3 => Delete(notice),
         4 => Announce(advance),
         5 => Change(change),
+        6 => Amend(check),
+        7 => Update(update),
     }
+    struct Notice { target, created; erasure }
     struct Erasure { earlier, author as Fixed }
     struct AmendmentCheck { created, is_by_sender, seen, reactions_end, notice_target }
     enum ChatChange {

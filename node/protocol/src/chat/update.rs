@@ -1,4 +1,4 @@
-//! What a record says about a chat from log format 8 on. The released enums of [`super::op`] cannot grow.
+//! Changes of a chat's data and settings, the steps of an import, and the roles of records.
 
 use std::sync::Arc;
 

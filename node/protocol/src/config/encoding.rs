@@ -2,12 +2,12 @@
 //! text.
 
 use super::fault::LineFault;
-use crate::text::Decoder;
+use crate::text::to_utf8;
 
 /// Decodes the bytes of a file to text. Tolerates invalid UTF-8 in comments, and replaces no-break spaces in the
 /// indentation with plain spaces.
 pub(super) fn decode_text(bytes: &[u8]) -> Result<String, LineFault> {
-    let bytes = Decoder::detect(bytes).decode(bytes, true);
+    let bytes = to_utf8(bytes);
     let mut text = String::new();
     for (at, line) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
         if let Err(error) = std::str::from_utf8(line)

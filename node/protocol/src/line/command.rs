@@ -3,7 +3,6 @@
 //! White space separates words. The message of a `PUB` is the rest of the line, without the white space at the
 //! message's start and end. Verbs are upper case, except `PING`, which is accepted in any case.
 
-mod before;
 mod connection;
 pub mod gateway;
 mod listing;
@@ -32,10 +31,7 @@ pub use self::{
     },
     settings::check_setting,
     stop::StopCommand,
-    subscribe::{
-        Membership, SubscribeCommand, SubscribeStart,
-        keys::{KeySubscribeCommand, Keys},
-    },
+    subscribe::{Membership, SubscribeCommand, SubscribeStart, keys::Keys},
     topic::TopicCommand,
     words::{check_group, check_id, check_key, check_message, check_pattern, check_topic, parse_seconds},
     work::{
@@ -44,6 +40,7 @@ pub use self::{
     },
 };
 use self::{
+    gateway::Refusing,
     listing::{parse_delayed, parse_groups, parse_topics, write_delayed, write_groups, write_topics},
     publish::{check_batch, parse_batch, parse_pub, write_pub},
     read::parse_history,
@@ -54,6 +51,10 @@ use self::{
 };
 use super::error::LineError;
 pub use super::headers::{check_headers, decode_header};
+use crate::{
+    chat::{call_lines, calls::Request, list_lines::ConversationCommand, people::PeopleCommand},
+    position::PositionCommand,
+};
 
 const USAGE_PING: LineError = LineError::Usage("PING");
 const USAGE_PUB: LineError = LineError::Usage("PUB <topic> [--id <id>] <message>");
@@ -87,7 +88,7 @@ const USAGE_GROUP: LineError = LineError::Usage(
 const USAGE_DELAYED: LineError = LineError::Usage("DELAYED <topic> [--after <id>] [--limit <n>]");
 
 /// A parsed command. If a client asks for too many records, the count is reduced to the command's limit.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Command<'a> {
     Ping,
     /// Publishes `text`, which is not empty and has no white space at its ends.
@@ -166,6 +167,22 @@ pub enum Command<'a> {
         limit: u64,
     },
     Quit,
+    /// A command that writes a job, or the error from parsing it. The kind of command decides whether the connection can
+    /// continue after the error.
+    JobWrite(Result<JobWrite<'a>, PublishError>),
+    Job(Box<JobRequest>),
+    Jobs(Box<JobsCommand>),
+    Schedule(Box<ScheduleCommand>),
+    Conversation(Box<ConversationCommand>),
+    People(Box<PeopleCommand>),
+    /// A call, or the line that says what is wrong with it.
+    Call(Result<Box<Request>, String>),
+    Refusing(Refusing),
+    Position(PositionCommand),
+    Calls,
+    Connection(ConnectionCommand),
+    Receipt(ReceiptCommand<'a>),
+    Stop(StopCommand<'a>),
 }
 
 /// The error for an invalid command line.
@@ -205,6 +222,44 @@ impl fmt::Display for CommandError {
 impl<'a> Command<'a> {
     /// Parses a command line. `line` must not include the line end.
     pub fn parse(line: &'a [u8]) -> Result<Self, CommandError> {
+        match Self::parse_whole_line(line) {
+            Some(parsed) => Ok(parsed?),
+            None => Self::parse_arguments(line),
+        }
+    }
+
+    /// Parses the verbs whose parsers take the whole line. Returns `None` for any other line.
+    fn parse_whole_line(line: &'a [u8]) -> Option<Result<Self, LineError>> {
+        match verb(line) {
+            "ENQUEUE" | "DONE" | "FAIL" | "STEP" => JobWrite::parse(line).map(Self::JobWrite).map(Ok),
+            "JOB" | "OUTLINE" | "SEARCH" | "WAIT" | "UNWAIT" | "CRASHED" | "STEPS" | "CHILDREN"
+            | "SIGNAL" | "WORKER" | "WORKERS" | "FIGURES" | "FORMAT" | "LEADER" => {
+                wrap(JobRequest::parse(line), Self::Job)
+            }
+            "QUEUE" | "QUEUES" | "PAUSE" | "RESUME" | "RUN" | "JOBS" | "DISMISS" | "LANE" | "LANES"
+            | "FIND" | "TAKEN" | "HOLD" => wrap(JobsCommand::parse(line), Self::Jobs),
+            "SCHEDULE" | "SCHEDULES" => wrap(ScheduleCommand::parse(line), Self::Schedule),
+            "CONVERSATIONS" | "MARK" => wrap(ConversationCommand::parse(line), Self::Conversation),
+            "REMOVE" | "REMOVED" | "RELAY" => wrap(PeopleCommand::parse(line), Self::People),
+            "SEND" | "ROOM" | "ROOMS" | "BLOCK" | "UNBLOCK" | "DELETE" | "ERASE" | "CALL" => {
+                Some(Ok(Self::Call(call_lines::parse_request(line).map(Box::new))))
+            }
+            "REFUSING" => wrap(Refusing::parse(line), Self::Refusing),
+            "POSITION" | "PROGRESS" => wrap(PositionCommand::parse(line), Self::Position),
+            "CALLS" => Some(Ok(Self::Calls)),
+            "CONNECTION" | "REVOKE" => wrap(ConnectionCommand::parse(line), Self::Connection),
+            "RECEIPT" => Some(ReceiptCommand::parse(line).map(Self::Receipt)),
+            "STOP" => Some(StopCommand::parse(line).map(Self::Stop)),
+            // `CANCEL` deletes a delayed message, or with further options cancels jobs.
+            verb if verb.eq_ignore_ascii_case("CANCEL") => {
+                let message = Self::parse_arguments(line).ok().map(Ok);
+                message.or_else(|| wrap(JobsCommand::parse(line), Self::Jobs))
+            }
+            _ => None,
+        }
+    }
+
+    fn parse_arguments(line: &'a [u8]) -> Result<Self, CommandError> {
         let Ok(line) = std::str::from_utf8(line) else {
             return Err(not_utf8_error(line));
         };
@@ -319,10 +374,41 @@ impl<'a> Command<'a> {
                 check_topic(topic).and(check_group(group))?;
                 push_words(out, &["GROUP", topic, group, "--seek", &next_offset.to_string()]);
             }
+            Self::Calls => push_words(out, &["CALLS"]),
+            Self::JobWrite(write) => return write.as_ref().map_err(|wrong| wrong.error)?.write(out),
+            Self::Job(request) => return request.write(out),
+            Self::Jobs(command) => return command.write(out),
+            Self::Schedule(command) => return command.write(out),
+            Self::Receipt(command) => return command.write(out),
+            Self::Stop(command) => return command.write(out),
+            Self::Conversation(command) => return command.line().map(|line| out.extend(line)),
+            Self::People(command) => return command.line().map(|line| out.extend(line)),
+            Self::Refusing(command) => out.extend(command.line().trim_ascii_end()),
+            Self::Position(command) => out.extend(command.line().trim_ascii_end()),
+            Self::Connection(command) => {
+                command.write(out);
+                return Ok(());
+            }
+            // Rust's clients make calls in frames.
+            Self::Call(_) => return Err(LineError::Unknown),
         }
         out.push(b'\n');
         Ok(())
     }
+}
+
+/// Returns the first word. The rest of the line may be long, and need not be UTF-8.
+fn verb(line: &[u8]) -> &str {
+    line.split(u8::is_ascii_whitespace)
+        .find_map(|word| word.utf8_chunks().next()?.valid().split_whitespace().next())
+        .unwrap_or_default()
+}
+
+fn wrap<'a, T, Field: From<T>>(
+    parsed: Option<Result<T, LineError>>,
+    variant: fn(Field) -> Command<'a>,
+) -> Option<Result<Command<'a>, LineError>> {
+    Some(parsed?.map(|command| variant(command.into())))
 }
 
 /// Returns the error for a line that is not UTF-8. Uses separate error variants for `PUBLISH` and `BATCH`, because the
@@ -384,5 +470,56 @@ fn parse_group(rest: &str) -> Result<Command<'_>, LineError> {
             })
         }
         _ => Err(USAGE_GROUP),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_that_looks_like_an_option_stays_a_name() {
+        assert!(matches!(
+            Command::parse(b"CANCEL t --own"),
+            Ok(Command::Topic(TopicCommand {
+                is_flagged: false,
+                ..
+            }))
+        ));
+        assert!(matches!(
+            Command::parse(b"CANCEL t m --own"),
+            Ok(Command::Topic(TopicCommand { is_flagged: true, .. }))
+        ));
+        assert!(matches!(
+            Command::parse(b"CANCEL t m --id --key"),
+            Ok(Command::Topic(_))
+        ));
+        assert!(matches!(
+            Command::parse(b"CANCEL t g --key k"),
+            Ok(Command::Jobs(_))
+        ));
+        assert!(matches!(
+            Command::parse(b"READ --before --last 1"),
+            Ok(Command::Read(ReadCommand { before: None, .. }))
+        ));
+        assert!(matches!(
+            Command::parse(b"READ t --last 1 --before 7"),
+            Ok(Command::Read(ReadCommand { before: Some(7), .. }))
+        ));
+    }
+
+    #[test]
+    fn the_verb_is_found_behind_white_space_and_before_invalid_text() {
+        assert!(matches!(
+            Command::parse(" \u{a0}\tQUEUES\u{2003}".as_bytes()),
+            Ok(Command::Jobs(_))
+        ));
+        assert!(matches!(
+            Command::parse(b"ENQUEUE q 3 --name \xff"),
+            Ok(Command::JobWrite(Err(_)))
+        ));
+        let error = |line: &[u8]| Command::parse(line).err().map(CommandError::line_error);
+        assert_eq!(error(b"QUEUE \xff"), Some(LineError::NOT_UTF8));
+        assert_eq!(error(b"queues"), Some(LineError::Unknown));
     }
 }

@@ -20,8 +20,6 @@ impl LineError {
     pub const TOO_LONG: Self = Self::Usage("a line has at most 1052672 bytes");
     pub const BATCH_TOO_LARGE: Self =
         Self::Usage("a batch has at most 2097152 bytes of messages, ids, keys and headers");
-    /// The error with which earlier releases refuse a delayed message in a batch.
-    pub const DELAY_IN_BATCH: Self = Self::Usage("a message in a batch cannot have --delay or --at");
     pub const NEEDS_KEY: Self =
         Self::Usage("this topic is a NATS work queue, so a message needs --key with its subject");
     pub const NOT_A_PARTICIPANT: Self = Self::Usage(

@@ -3,12 +3,13 @@
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{RecordLineError, push_fmt};
+use crate::{jobs::JobCounts, settings::TopicSettings};
 
 /// A `TOPIC` line, which describes one topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Topic", description = "A topic."))]
-pub struct TopicLine {
+pub struct TopicDetails {
     pub topic: String,
     /// The offset of the newest record, or 0 for a topic without records.
     pub high_watermark: u64,
@@ -22,6 +23,22 @@ pub struct TopicLine {
     /// The recent rate of committed message bodies in bytes per second.
     #[serde(serialize_with = "to_hundredths")]
     pub bytes_per_s: f64,
+    /// The number of stored records.
+    #[serde(default)]
+    pub records: u64,
+    /// The number of keys, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<u64>,
+    /// The number of delayed records that are not delivered yet, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delayed: Option<u64>,
+    /// A topic without settings follows the cluster's `retention`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<TopicSettings>,
+    /// `done` if the topic deletes its done jobs. `work_queue` or `interest` if it is a NATS stream that deletes acknowledged
+    /// messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<String>,
 }
 
 /// Rounds a rate to two decimals. The rates are estimates, so more decimals would have no meaning.
@@ -40,7 +57,7 @@ fn to_hundredths<S: Serializer>(per_s: &f64, serializer: S) -> Result<S::Ok, S::
     feature = "schema",
     schemars(rename = "Group", description = "A consumer group of a topic.")
 )]
-pub struct GroupLine {
+pub struct GroupDetails {
     pub topic: String,
     /// The name of a NATS consumer is followed by ` (NATS)`.
     pub group: String,
@@ -61,12 +78,18 @@ pub struct GroupLine {
     /// The number of connected members. Only the leader knows this number, so other nodes report `null`. It is always
     /// `null` for a NATS consumer.
     pub members: Option<u64>,
+    /// The numbers of its jobs by state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub counts: Option<JobCounts>,
+    /// Present if the group is paused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
 }
 
 pub(super) const TOPIC_VERB: &str = "TOPIC ";
 pub(super) const GROUP_VERB: &str = "GROUP ";
 
-impl TopicLine {
+impl TopicDetails {
     pub fn write(&self, out: &mut Vec<u8>) {
         write(TOPIC_VERB, self, out);
     }
@@ -77,8 +100,8 @@ impl TopicLine {
     }
 }
 
-impl From<GroupLine> for crate::status::GroupStatus {
-    fn from(line: GroupLine) -> Self {
+impl From<GroupDetails> for crate::status::GroupStatus {
+    fn from(line: GroupDetails) -> Self {
         Self {
             topic: line.topic,
             group: line.group,
@@ -91,7 +114,7 @@ impl From<GroupLine> for crate::status::GroupStatus {
     }
 }
 
-impl GroupLine {
+impl GroupDetails {
     pub fn write(&self, out: &mut Vec<u8>) {
         write(GROUP_VERB, self, out);
     }

@@ -6,8 +6,8 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use super::{Overview, OverviewQuery, TopicFamily, TopicOrder, TopicRow, TopicTotals};
 use crate::{
-    group_report::GroupSummary, line::TopicDetails, pattern::Pattern, progress::Harm, settings::TopicPolicy,
-    topic_op::Discard,
+    group_report::GroupSummary, line::TopicDetails, pattern::Pattern, progress::Harm,
+    settings::TopicSettings, topic_op::Discard,
 };
 
 /// Maximum number of topics on a page, summed over all families (sets of topics with the same name prefix).
@@ -27,7 +27,7 @@ pub struct TopicFacts<'a> {
     pub bytes: u64,
     pub records_per_s: f64,
     pub last_log_index: u64,
-    pub settings: Option<&'a TopicPolicy>,
+    pub settings: Option<&'a TopicSettings>,
 }
 
 /// An overview in progress.
@@ -107,7 +107,7 @@ impl Scan {
             bytes: topic.bytes,
             records_per_s: topic.records_per_s,
             last_log_index: 0,
-            settings: topic.policy.as_ref(),
+            settings: topic.settings.as_ref(),
         };
         self.add(facts, &|| topic.clone());
     }

@@ -1,13 +1,13 @@
 use super::*;
-use crate::line::{GroupLine, TopicLine};
+use crate::line::{GroupDetails, TopicDetails};
 
 /// Scans 1,000 topics in 20 families. The last topic has a group without a member.
 fn scan_sample_topics(filter: &str, sort: TopicOrder, after: String) -> Overview {
-    let group = GroupLine {
+    let group = GroupDetails {
         topic: "f19.t49".into(),
         lag: 1,
         members: Some(0),
-        ..GroupLine::default()
+        ..GroupDetails::default()
     };
     let mut scan = Scan::new(
         OverviewQuery {
@@ -19,14 +19,11 @@ fn scan_sample_topics(filter: &str, sort: TopicOrder, after: String) -> Overview
     );
     for at in 0..1_000 {
         let topic = format!("f{:02}.t{:02}", at / 50, at % 50);
-        scan.add_listed(
-            &TopicLine {
-                topic,
-                bytes: at % 7,
-                ..TopicLine::default()
-            }
-            .into(),
-        );
+        scan.add_listed(&TopicDetails {
+            topic,
+            bytes: at % 7,
+            ..TopicDetails::default()
+        });
     }
     scan.finish()
 }

@@ -7,14 +7,16 @@
 //!        · [restored] · [chat_op] · [erasure] · [amendment] · [chat_role] · [chat_update]
 //! ```
 
+mod chat;
+
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
 use crate::{
     chat::{
-        op::{AmendmentCheck, ChatOp, Erasure, HISTORY_FORMAT, PARTICIPANTS_FORMAT, Seen},
-        update::{ChatRole, ChatUpdate},
+        op::{AmendmentCheck, ChatOp, Erasure, HISTORY_FORMAT, Seen},
+        update::ChatRole,
     },
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
     job::WorkerInfo,
@@ -106,16 +108,10 @@ pub struct Extras {
     pub job_op: Option<Box<JobOp>>,
     /// Set if the record was written to restore a topic from a backup. Needs log format 5.
     pub restored: Option<Box<Restored>>,
-    /// Set if the record concerns a participant. Needs log format 7.
+    /// Set if the record concerns a chat. Needs log format 7.
     pub chat_op: Option<Box<ChatOp>>,
-    /// Set if the record is a notice that deletes many messages. Needs log format 8.
-    pub erasure: Option<Box<Erasure>>,
-    /// Set if the record is an edit or a reaction. Needs log format 8.
-    pub amendment: Option<Box<AmendmentCheck>>,
     /// Needs log format 8.
     pub chat_role: Option<Box<ChatRole>>,
-    /// If set, the record is not a message. It changes a chat. Needs log format 8.
-    pub chat_update: Option<Box<ChatUpdate>>,
 }
 
 crate::wire! { Compact: struct Origin { log_index, ordinal } }
@@ -140,10 +136,7 @@ impl Extras {
         job_op: None,
         restored: None,
         chat_op: None,
-        erasure: None,
-        amendment: None,
         chat_role: None,
-        chat_update: None,
     };
 
     /// Returns the value for [`super::Record::extras`]: `None` if no field is set.
@@ -191,7 +184,30 @@ impl Extras {
     pub fn seen(&self) -> Option<Seen> {
         match self.chat_op.as_deref() {
             Some(ChatOp::Send { seen, .. }) => *seen,
-            _ => self.amendment.as_ref()?.seen,
+            _ => self.amendment()?.seen,
+        }
+    }
+
+    /// Returns the check of an edit or a reaction.
+    pub fn amendment(&self) -> Option<&AmendmentCheck> {
+        let ChatOp::Amend(check) = self.chat_op.as_deref()? else {
+            return None;
+        };
+        Some(check)
+    }
+
+    /// Returns what a notice erases besides its target.
+    pub fn erasure(&self) -> Option<&Erasure> {
+        let ChatOp::Delete(notice) = self.chat_op.as_deref()? else {
+            return None;
+        };
+        notice.erasure.as_ref()
+    }
+
+    /// Lets a notice erase more than its target.
+    pub fn set_erasure(&mut self, erasure: Erasure) {
+        if let Some(ChatOp::Delete(notice)) = self.chat_op.as_deref_mut() {
+            notice.erasure = Some(erasure);
         }
     }
 
@@ -219,10 +235,9 @@ impl Extras {
             || self.stream_op.is_some()
             || self.work_op.is_some()
             || self.revocation.is_some()
-            || self.chat_update.is_some()
             || matches!(
                 self.chat_op.as_deref(),
-                Some(ChatOp::Read { .. } | ChatOp::Adopt { .. } | ChatOp::Change(_))
+                Some(ChatOp::Read { .. } | ChatOp::Adopt { .. } | ChatOp::Change(_) | ChatOp::Update(_))
             )
             || matches!(self.job_op.as_deref(), Some(JobOp::Steer { .. }))
             || self.schedule_op.as_ref().is_some_and(|op| !op.is_run())
@@ -232,7 +247,7 @@ impl Extras {
     pub(super) fn size_bytes(&self) -> usize {
         if self.is_change()
             || matches!(self.job_op.as_deref(), Some(JobOp::Step(_) | JobOp::Signal(_)))
-            || self.erasure.is_some()
+            || self.erasure().is_some()
         {
             return self.encode().len();
         }
@@ -268,11 +283,8 @@ impl Extras {
             .max(self.revocation.as_ref().map_or(0, |_| REVOCATIONS_FORMAT))
             .max(self.job_op.as_deref().map_or(0, JobOp::log_format))
             .max(self.restored.as_ref().map_or(0, |_| RESTORE_FORMAT))
-            .max(self.chat_op.as_ref().map_or(0, |_| PARTICIPANTS_FORMAT))
-            .max(self.erasure.as_ref().map_or(0, |_| HISTORY_FORMAT))
-            .max(self.amendment.as_ref().map_or(0, |_| HISTORY_FORMAT))
+            .max(self.chat_op.as_deref().map_or(0, ChatOp::log_format))
             .max(self.chat_role.as_ref().map_or(0, |_| HISTORY_FORMAT))
-            .max(self.chat_update.as_ref().map_or(0, |_| HISTORY_FORMAT))
     }
 
     /// Encodes the fields in the oldest log format that can store them, so the bytes are the same before and after the
@@ -302,11 +314,8 @@ impl Extras {
             (FLAG_REVOCATION, self.revocation.is_some()),
             (FLAG_JOB_OP, self.job_op.is_some()),
             (FLAG_RESTORED, self.restored.is_some()),
-            (FLAG_CHAT_OP, self.chat_op.is_some()),
-            (FLAG_ERASURE, self.erasure.is_some()),
-            (FLAG_AMENDMENT, self.amendment.is_some()),
+            (self.chat_op.as_deref().map_or(0, chat::flags), true),
             (FLAG_CHAT_ROLE, self.chat_role.is_some()),
-            (FLAG_CHAT_UPDATE, self.chat_update.is_some()),
         ];
 
         put_varint(
@@ -353,21 +362,7 @@ impl Extras {
         if let Some(restored) = &self.restored {
             restored.put(out);
         }
-        if let Some(op) = &self.chat_op {
-            op.put(out);
-        }
-        if let Some(erasure) = &self.erasure {
-            erasure.put(out);
-        }
-        if let Some(check) = &self.amendment {
-            check.put(out);
-        }
-        if let Some(role) = &self.chat_role {
-            role.put(out);
-        }
-        if let Some(update) = &self.chat_update {
-            update.put(out);
-        }
+        chat::put(self.chat_op.as_deref(), self.chat_role.as_deref(), out);
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
@@ -382,7 +377,7 @@ impl Extras {
         let ttl_ms = number(FLAG_TTL, "time to live")?;
         let delay = number(FLAG_DELAY, "delay")?.map(Delay::ForMs);
         let at = number(FLAG_AT, "delivery time")?.map(|us| Delay::UntilUs(unzigzag(us)));
-        Ok(Self {
+        let mut extras = Self {
             key,
             ends_key: has(FLAG_ENDS_KEY),
             expect_key,
@@ -417,21 +412,10 @@ impl Extras {
             restored: has(FLAG_RESTORED)
                 .then(|| reader.get("restored").map(Box::new))
                 .transpose()?,
-            chat_op: has(FLAG_CHAT_OP)
-                .then(|| reader.get("chat action").map(Box::new))
-                .transpose()?,
-            erasure: has(FLAG_ERASURE)
-                .then(|| reader.get("erasure").map(Box::new))
-                .transpose()?,
-            amendment: has(FLAG_AMENDMENT)
-                .then(|| reader.get("amendment").map(Box::new))
-                .transpose()?,
-            chat_role: has(FLAG_CHAT_ROLE)
-                .then(|| reader.get("chat role").map(Box::new))
-                .transpose()?,
-            chat_update: has(FLAG_CHAT_UPDATE)
-                .then(|| reader.get("chat update").map(Box::new))
-                .transpose()?,
-        })
+            chat_op: None,
+            chat_role: None,
+        };
+        (extras.chat_op, extras.chat_role) = chat::read(flags, reader)?;
+        Ok(extras)
     }
 }

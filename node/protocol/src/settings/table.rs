@@ -26,7 +26,6 @@ macro_rules! settings {
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         $($of_all)*
         #[serde(default)]
-        #[non_exhaustive]
         pub struct $all { $($(#[$doc])* pub $name: $type,)+ }
 
         #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use crate::{
     line::{Command, SubscribeStart, TopicCommand, WorkCommand, WorkRequest},
     record::Extras,
     stream_op::ConsumerDefinition,
-    topic_op::{Discard, Setting, TopicAction, TopicOp, TopicSettings},
+    topic_op::{Discard, Setting, TopicAction, TopicSettings},
     work::{MAX_DELAY_MS, Order},
     work_op::{WorkAction, WorkOp},
 };
@@ -74,12 +74,12 @@ proptest! {
     }
 
     #[test]
-    fn the_settings_of_a_topic_survive_the_log_and_the_line_in_their_order(values in any_values(TopicPolicy::FIELDS)) {
-        let settings = TopicPolicy::DEFAULT.with(&values);
-        prop_assert_eq!(&TopicPolicy::DEFAULT.with(&TopicChanges::from(&values).values()), &settings);
+    fn the_settings_of_a_topic_survive_the_log_and_the_line_in_their_order(values in any_values(TopicSettings::FIELDS)) {
+        let settings = TopicSettings::DEFAULT.with(&values);
+        prop_assert_eq!(&TopicSettings::DEFAULT.with(&TopicChanges::from(&values).values()), &settings);
         for op in [TopicAction::Set(values), TopicAction::Create { settings, from_one: true }] {
             prop_assert_eq!(encoded(|out| op.put(out)).get("op"), Ok(op.clone()));
-            let command = Command::Topic(TopicCommand { topic: "t", op, id: None });
+            let command = Command::Topic(TopicCommand { topic: "t", op, id: None, is_flagged: false });
             prop_assert!(survives_line_round_trip(&command));
         }
     }
@@ -87,7 +87,7 @@ proptest! {
     #[test]
     fn no_bytes_make_the_decoder_panic(bytes in vec(0..9_u8, 0..12)) {
         let reader = || Reader::new(bytes.clone().into());
-        drop((GroupPolicy::read(&mut reader(), "group"), TopicPolicy::read(&mut reader(), "topic")));
+        drop((GroupPolicy::read(&mut reader(), "group"), TopicSettings::read(&mut reader(), "topic")));
     }
 }
 
@@ -128,10 +128,8 @@ fn a_change_of_a_topic_has_the_bytes_of_log_format_2() {
         Setting::MaxBytes(Some(7)),
         Setting::MaxAgeMs(None),
     ];
-    let view: TopicSettings = settings.iter().cloned().collect();
-    assert_eq!(TopicSettings::from(&TopicPolicy::from(&view)), view);
     let extras = Extras {
-        topic_op: Some(TopicOp::Set(settings).into()),
+        topic_op: Some(TopicAction::set(settings)),
         ..Extras::default()
     };
     assert_eq!(

@@ -65,8 +65,7 @@ settings! {
     }
 
     /// The settings of a topic. The default keeps all records for ever.
-    #[serde(rename = "TopicSettings")]
-    all TopicPolicy;
+    all TopicSettings;
 
     /// New settings for a topic. `None` keeps a setting.
     changes TopicChanges;

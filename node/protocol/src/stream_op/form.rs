@@ -10,8 +10,7 @@ use crate::{
     codec::{Compact, DecodeError, Reader, Variants, Wire, put_bytes, put_varint},
     pattern::Pattern,
     put,
-    settings::{TAGGED_FORMAT, TopicPolicy},
-    topic_op::TopicSettings,
+    settings::TAGGED_FORMAT,
     wire, wire_with,
     work::{OnExhausted, Order},
 };
@@ -63,12 +62,6 @@ wire_with!(
     |pattern, out| put_bytes(out, pattern.as_str().as_bytes()),
     |reader, what| Self::new(&reader.string(what)?)
         .map_err(|_| DecodeError::unknown("wildcard in a subject", b'>'))
-);
-wire_with!(
-    Compact,
-    TopicSettings,
-    |settings, out| TopicPolicy::from(settings).put(out),
-    |reader, _| Ok((&TopicPolicy::read(reader, "settings")?).into())
 );
 wire_with!(
     Compact,

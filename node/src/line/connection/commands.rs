@@ -18,7 +18,6 @@ use crate::line::{
     order::{AwaitedReplies, PendingEffect},
     refusals,
     responder::PendingReply,
-    verbs::{self, Request},
 };
 
 /// A command line longer than this many bytes is queued only after all earlier commands are answered. So the
@@ -34,6 +33,27 @@ pub(super) enum NextAction {
     Drop,
     /// Hand the connection to the responder, because frames follow instead of lines.
     Calls,
+}
+
+/// Returns whether the responder gets the command in its parsed form.
+fn is_for_responder(command: &Command<'_>) -> bool {
+    use Command::{
+        Call, Connection, Conversation, Job, Jobs, People, Position, Receipt, Refusing, Schedule, Stop,
+    };
+    matches!(
+        command,
+        Job(_)
+            | Jobs(_)
+            | Schedule(_)
+            | Conversation(_)
+            | People(_)
+            | Call(_)
+            | Refusing(_)
+            | Position(_)
+            | Connection(_)
+            | Receipt(_)
+            | Stop(_)
+    )
 }
 
 impl Reader<'_> {
@@ -56,10 +76,10 @@ impl Reader<'_> {
             tracing::warn!(target: "publish", "closed a connection that sent an HTTP request to the client port; HTTP is served by the gateway");
             return NextAction::Drop;
         }
-        let (command, is_flagged) = match verbs::parse(&text) {
-            Ok(Request::Command(command @ Command::Publish(_))) => (command, false),
+        let command = match Command::parse(&text) {
+            Ok(command @ Command::Publish(_)) => command,
             Err(CommandError::Publish(wrong)) => return self.refuse_message(wrong, lines).await,
-            Ok(Request::JobWrite(write)) => return Box::pin(self.write_job(write, &text, lines)).await,
+            Ok(Command::JobWrite(write)) => return Box::pin(self.write_job(write, &text, lines)).await,
             // A batch can contain only the commands above. Any other command ends the connection, because the end of
             // the batch is then unknown, and its remaining parts must not be stored as separate messages.
             _ if self.batch.is_some() => return self.close_with_error(LineError::NOT_IN_BATCH).await,
@@ -67,12 +87,11 @@ impl Reader<'_> {
             Err(CommandError::Line(error)) => {
                 return continue_if_sent(self.reply(PendingReply::Line(error_line(error))).await);
             }
-            Ok(Request::Command(command)) => (command, false),
-            Ok(Request::FlaggedChange(change)) => (Command::Topic(change), true),
-            Ok(Request::Calls) => return NextAction::Calls,
-            Ok(request) => {
-                return continue_if_sent(Box::pin(self.pass_request_to_responder(request, &text)).await);
+            Ok(Command::Calls) => return NextAction::Calls,
+            Ok(command) if is_for_responder(&command) => {
+                return continue_if_sent(Box::pin(self.pass_request_to_responder(command, &text)).await);
             }
+            Ok(command) => command,
         };
         if self.await_earlier_commands(&command).await.is_none() {
             return NextAction::Drop;
@@ -86,7 +105,7 @@ impl Reader<'_> {
             Command::Quit => finish_if_sent(self.reply(PendingReply::Quit).await),
             command => {
                 let effect = PendingEffect::from_command(&command);
-                let taken = self.handle_command(command, &text, is_flagged).await;
+                let taken = self.handle_command(command, &text).await;
                 self.note_effect(effect);
                 continue_if_sent(taken)
             }
@@ -159,58 +178,54 @@ impl Reader<'_> {
 
     /// Passes a request to the responder, the task that answers the client in order. This is for requests that bypass
     /// the session's writer. Notes what the request will affect, so that later writes cannot overtake it.
-    async fn pass_request_to_responder(&mut self, request: Request<'_>, text: &[u8]) -> Option<()> {
-        let keeps_little = matches!(request, Request::Receipt(_) | Request::Stop(_));
+    async fn pass_request_to_responder(&mut self, request: Command<'_>, text: &[u8]) -> Option<()> {
+        let keeps_little = matches!(request, Command::Receipt(_) | Command::Stop(_));
         if text.len() > LONG_COMMAND_BYTES && !keeps_little {
             self.await_answers().await?;
         }
         let any = Some(PendingEffect::Any);
         let (effect, reply) = match request {
-            Request::ReadBefore(..) | Request::Subscribe(..) => (any, PendingReply::Command(text.into())),
-            Request::Job(request) => (
+            Command::Job(request) => (
                 PendingEffect::from_job_request(&request),
                 PendingReply::Job(request),
             ),
-            Request::Jobs(command) => (any, PendingReply::Jobs(command)),
-            Request::Schedule(command) => (any, PendingReply::Schedule(command)),
-            Request::Conversation(command) => (any, PendingReply::Conversation(command)),
-            Request::Call(Ok(call)) => (any, PendingReply::Call(call)),
-            Request::Call(Err(line)) => (any, PendingReply::Line(format!("{line}\n").into())),
-            Request::Refusing(command) => (any, PendingReply::Refusing(command)),
-            Request::Position(command) => (None, PendingReply::Position(command.into())),
-            Request::People(command) => (any, PendingReply::People(command)),
-            Request::Connection(ConnectionCommand::Revoke(names)) => (any, PendingReply::Revoke(names)),
+            Command::Jobs(command) => (any, PendingReply::Jobs(command)),
+            Command::Schedule(command) => (any, PendingReply::Schedule(command)),
+            Command::Conversation(command) => (any, PendingReply::Conversation(command)),
+            Command::Call(Ok(call)) => (any, PendingReply::Call(call)),
+            Command::Call(Err(line)) => (any, PendingReply::Line(format!("{line}\n").into())),
+            Command::Refusing(command) => (any, PendingReply::Refusing(command)),
+            Command::Position(command) => (None, PendingReply::Position(command.into())),
+            Command::People(command) => (any, PendingReply::People(command)),
+            Command::Connection(ConnectionCommand::Revoke(names)) => (any, PendingReply::Revoke(names)),
             // Name the connection at once, because the next write must carry the name.
-            Request::Connection(ConnectionCommand::Name(name)) => {
+            Command::Connection(ConnectionCommand::Name(name)) => {
                 let named = WorkReply::Named(self.session.name_connection(name, None));
                 (
                     None,
                     PendingReply::Line(refusals::collect_bytes(|out| named.write(out))),
                 )
             }
-            Request::Receipt(asked) => (
+            Command::Receipt(asked) => (
                 receipt_offset(&asked.receipt).map(PendingEffect::Delivery),
                 PendingReply::Receipt(Box::new((Key::group(asked.topic, asked.group), asked.receipt))),
             ),
-            Request::Stop(stop) => {
+            Command::Stop(stop) => {
                 let key = Key::group(stop.topic, stop.group);
                 (
                     any,
                     PendingReply::Stop(Box::new((key, stop.after, stop.detaches))),
                 )
             }
-            Request::Command(_) | Request::FlaggedChange(_) | Request::JobWrite(_) | Request::Calls => {
-                unreachable!("`line` takes the requests that may use the writer")
-            }
+            _ => unreachable!("`handle_line` takes the commands that may use the writer"),
         };
         self.reply(reply).await?;
         self.note_effect(effect);
         Some(())
     }
 
-    /// Handles `command`, which was parsed from the line `text`. `is_flagged` is true for a [`Request::FlaggedChange`].
-    /// Returns `None` if the connection has ended.
-    async fn handle_command(&mut self, command: Command<'_>, text: &Bytes, is_flagged: bool) -> Option<()> {
+    /// Handles `command`, which was parsed from the line `text`. Returns `None` if the connection has ended.
+    async fn handle_command(&mut self, command: Command<'_>, text: &Bytes) -> Option<()> {
         let written = match command {
             Command::Pub { text, .. } if text.len() > self.limits().text_bytes() => {
                 return self
@@ -229,7 +244,7 @@ impl Reader<'_> {
                 self.open_batch(count, None);
                 return Some(());
             }
-            Command::Topic(change) => Box::pin(self.change_topic(&change, is_flagged)).await?,
+            Command::Topic(change) => Box::pin(self.change_topic(&change)).await?,
             Command::Ack {
                 topic,
                 group,
@@ -323,15 +338,11 @@ impl Reader<'_> {
         }
     }
 
-    async fn change_topic(
-        &mut self,
-        change: &TopicCommand<'_>,
-        is_flagged: bool,
-    ) -> Option<Result<(), WriteError>> {
+    async fn change_topic(&mut self, change: &TopicCommand<'_>) -> Option<Result<(), WriteError>> {
         let TopicAction::Cancel { id } = &change.op else {
-            return Some(self.writer.change_topic(change, is_flagged).await);
+            return Some(self.writer.change_topic(change).await);
         };
-        let request = self.writer.prepare_cancel(change, id, is_flagged).await;
+        let request = self.writer.prepare_cancel(change, id).await;
         if request.reads_message() {
             self.await_answers().await?;
         }

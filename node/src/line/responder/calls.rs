@@ -13,8 +13,7 @@ use wiber_broker::{
 use wiber_protocol::{
     chat::{
         call_lines,
-        calls::{ACCEPTED, Call, Reply, put_frame, take_frame},
-        requests::{Answered, Cause, Failure, Request, Response},
+        calls::{ACCEPTED, Answer, Failure, Request, Response, take_frame},
     },
     codec::Reader,
     line::{self, InputLimits, LineError},
@@ -41,17 +40,16 @@ struct Ended {
     result: Result<Response, CallError>,
 }
 
-async fn run(calls: &Calls, number: u64, mut frame: Reader, bytes: usize) -> Ended {
+async fn run(calls: &Calls, number: u64, frame: Reader, bytes: usize) -> Ended {
     let mut cost = 0;
-    let request = frame.get::<Request>("call");
-    let is_news = matches!(request, Ok(Request::Call(Call::News { .. })));
+    let request = Request::from_frame(frame);
+    let is_news = matches!(request, Ok(Some(Request::News { .. })));
     let result = match request {
         // Such a gateway would show the edits of hidden messages to its users.
-        Ok(_) if Request::is_from_older_client(&frame) => Ok(Reply::Line(format!(
+        Ok(None) => Ok(Response::Outdated(format!(
             "ERR needs_upgrade this gateway or library does not know log format {OLDEST_SERVED_FORMAT}: upgrade it"
-        ))
-        .into()),
-        Ok(request) => calls.serve(request, &mut cost).await,
+        ))),
+        Ok(Some(request)) => calls.serve(request, &mut cost).await,
         // A later version may have more calls.
         Err(_) => Err(WriteError::Invalid(LineError::Unknown).into()),
     };
@@ -62,19 +60,6 @@ async fn run(calls: &Calls, number: u64, mut frame: Reader, bytes: usize) -> End
         is_news,
         result,
     }
-}
-
-/// Returns the outcome of `SEND` as the line that `PUBLISH` would get. `id` is that of the message.
-fn as_publish_line(response: Response, id: &str) -> Response {
-    Response::Reply(match response {
-        Response::Stored(stored) => Reply::Line(stored.line(id)),
-        Response::Failed(Failure {
-            cause: Cause::Declined(cause),
-            ..
-        }) => Reply::Declined(cause),
-        Response::Failed(failure) => Reply::Line(failure.line),
-        response => return response,
-    })
 }
 
 struct Frames<'a> {
@@ -150,12 +135,12 @@ impl Responder<'_> {
             while let Some(call) = ended.take() {
                 running_bytes -= call.bytes;
                 let response = self.response_to(call.result);
-                let answer = Answered {
+                let answer = Answer {
                     leader: leader.clone(),
                     cost: call.cost,
                     response,
                 };
-                put_frame(&mut answers, call.number, &answer);
+                answer.put_frame(&mut answers, call.number);
                 if answers.len() < FLUSH_BYTES {
                     ended = running.next().now_or_never().flatten();
                 }
@@ -167,16 +152,13 @@ impl Responder<'_> {
     pub(super) async fn answer_call(&mut self, request: Request) -> Result<(), Disconnected> {
         let calls = self.session.calls(self.pages.account.clone());
         let sent_id = match &request {
-            Request::Call(Call::Send(message)) => Some(message.id.clone()),
+            Request::Send(message) => Some(message.id.clone()),
             _ => None,
         };
         let result = self.wait(calls.serve(request, &mut 0)).await?;
         let mut earlier = std::mem::take(&mut self.out);
-        let mut response = self.response_to(result);
-        if let Some(id) = &sent_id {
-            response = as_publish_line(response, id);
-        }
-        call_lines::write_response(&response, &mut earlier);
+        let response = self.response_to(result);
+        call_lines::write_response(&response, sent_id.as_deref(), &mut earlier);
         self.out = earlier;
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use wiber_broker::{AuthorizedSubscription, platform::runtime, read::cursor::NextRead};
-use wiber_protocol::line::{KeySubscribeCommand, Reply};
+use wiber_protocol::line::{Reply, SubscribeCommand};
 
 use super::{Disconnected, Responder, Subscribed};
 use crate::line::{
@@ -14,12 +14,7 @@ use crate::line::{
 impl Responder<'_> {
     /// Answers `SUBSCRIBE`: delivers records as `RECORD` lines, beginning at the requested position. If this connection
     /// has already used `SUBSCRIBE` for the same topic or pattern, the new subscription replaces the old one.
-    pub(super) async fn subscribe(
-        &mut self,
-        request: &KeySubscribeCommand<'_>,
-        deletions: bool,
-    ) -> Result<(), Disconnected> {
-        let command = &request.subscribe;
+    pub(super) async fn subscribe(&mut self, command: &SubscribeCommand<'_>) -> Result<(), Disconnected> {
         let (topic, key) = (
             command.pattern,
             (command.pattern.to_owned(), RecordFormat::Record),
@@ -27,7 +22,7 @@ impl Responder<'_> {
         if !self.can_subscribe(&key) {
             return Ok(());
         }
-        match self.wait(self.session.follow(request, deletions)).await? {
+        match self.wait(self.session.follow(command)).await? {
             Ok(following) => {
                 let reply = match following.next_read() {
                     NextRead::Offset(next) => Reply::Subscribed {

@@ -10,7 +10,7 @@ use super::{Disconnected, FLUSH_BYTES, Responder};
 use crate::line::refusals;
 
 impl Responder<'_> {
-    pub(super) async fn read(&mut self, read: &ReadCommand<'_>, before: u64) -> Result<(), Disconnected> {
+    pub(super) async fn read(&mut self, read: &ReadCommand<'_>) -> Result<(), Disconnected> {
         let write: WriteRecord = if read.json {
             |committed, out| committed.view().write_json(out)
         } else {
@@ -18,7 +18,7 @@ impl Responder<'_> {
         };
         let (session, consistency) = (self.session, read.consistency);
         let end = self
-            .write_record_pages(session.read(read, before, write, self.pages.account.clone()))
+            .write_record_pages(session.read(read, write, self.pages.account.clone()))
             .await?;
         let out = &mut self.out;
         match end {

@@ -9,7 +9,7 @@ use std::{
 };
 
 use wiber_protocol::{
-    chat::op::ChatOp,
+    chat::op::{ChatOp, Notice},
     job::FLOWS_FORMAT,
     job_op::{JobOutcome, Terms},
     record::Record,
@@ -158,7 +158,7 @@ impl State {
         {
             return Some(outcome);
         }
-        if let Some(&ChatOp::Delete { target, created }) = extras.chat_op.as_deref()
+        if let Some(&ChatOp::Delete(Notice { target, created, .. })) = extras.chat_op.as_deref()
             && Command::classify(record) == Command::Publish
         {
             return self.deletion_refusal(&record.topic, target, created);

@@ -11,7 +11,7 @@ use wiber_protocol::{
     jobs::{Declarer, QueueChanges},
     record::Origin,
     rpc::PublishOutcome,
-    settings::{Retention, TopicPolicy},
+    settings::{Retention, TopicSettings},
     topic_op::TopicAction,
     work_op::WorkOutcome,
 };
@@ -46,7 +46,7 @@ impl State {
         if let Some(refusal) = refusal.or_else(|| self.order_refusal(key, &changes.group)) {
             return refusal;
         }
-        let mut settings = TopicPolicy::DEFAULT;
+        let mut settings = TopicSettings::DEFAULT;
         settings.retention = Retention::Done;
         settings.keep_done_ms = changes.keep_done_ms.unwrap_or(settings.keep_done_ms);
         let action = match self.topics.existing(name) {

@@ -83,7 +83,7 @@ impl State {
         first_offset: u64,
     ) -> ChangeResult {
         let Some(topic) = self.topics.existing(name) else {
-            let (settings, from_one) = (settings.into(), true);
+            let (settings, from_one) = (settings.clone(), true);
             self.try_change(log_index, name, &TopicAction::Create { settings, from_one })?;
             self.topics
                 .edit(name, log_index, |topic| topic.begin_at(first_offset));
@@ -105,16 +105,19 @@ impl State {
         };
         let is_takeover = self.streams.get(name).is_none() && topic.records() > 0;
         require(
-            !is_takeover || limits(settings) == limits(&topic.effective_settings().into()),
+            !is_takeover || limits(settings) == limits(topic.effective_settings()),
             StreamRefusal::TopicHasOtherLimits,
         )?;
-        let mut settings = topic
-            .effective_settings()
-            .clone()
-            .with(&settings.all().into_iter().collect());
-        // Keep the topic's `deny_delete`. NATS has no equivalent of this setting, so a NATS client's update must not
-        // clear it.
-        settings.deny_delete = topic.effective_settings().deny_delete;
+        // NATS has no equivalent of the other settings, such as `deny_delete`, so its update must not clear them.
+        let settings = TopicSettings {
+            max_age_ms: settings.max_age_ms,
+            max_bytes: settings.max_bytes,
+            max_records: settings.max_records,
+            discard: settings.discard,
+            keep_per_key: settings.keep_per_key,
+            description: settings.description.clone(),
+            ..topic.effective_settings().clone()
+        };
         self.topics
             .edit(name, log_index, |topic| topic.configure(settings));
         Ok(())

@@ -12,7 +12,7 @@ use wiber_protocol::{
     jobs::Whereabouts,
     record::{Origin, Record},
     rpc::PublishOutcome,
-    settings::TopicPolicy,
+    settings::TopicSettings,
     topic_op::TopicAction,
 };
 
@@ -217,7 +217,7 @@ impl State {
         &mut self,
         log_index: u64,
         name: &Arc<str>,
-        settings: &TopicPolicy,
+        settings: &TopicSettings,
         from_one: bool,
     ) -> Result<(), PublishOutcome> {
         if let Some(topic) = self.topics.existing(name) {

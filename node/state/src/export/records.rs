@@ -226,8 +226,6 @@ impl<C: RestoreIo> Writer<'_, C> {
         if let Some(extras) = &mut record.extras {
             (extras.expect_key, extras.schedule_op, extras.with_next) = (None, None, false);
             extras.chat_op = None;
-            extras.erasure = None;
-            extras.amendment = None;
             extras.job_op.take_if(|op| !matches!(**op, JobOp::Enqueue(_)));
         }
         for (_, value) in record

@@ -345,8 +345,6 @@ pub(crate) fn content_hash(record: &Record) -> u64 {
             expect_key: None,
             with_next: false,
             chat_op: None,
-            erasure: None,
-            amendment: None,
             job_op: terms.map(|terms| JobOp::Enqueue(terms).into()),
             ..Extras::clone(extras)
         };

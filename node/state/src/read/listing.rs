@@ -1,7 +1,7 @@
 //! Describes topics and consumer groups for listings.
 
 use wiber_protocol::{
-    line::{GroupLine, TopicDetails, TopicLine},
+    line::{GroupDetails, TopicDetails},
     settings::Retention,
 };
 
@@ -16,18 +16,6 @@ pub struct Rate {
 
 impl State {
     pub fn topic_details(&self, name: &str, topic: &Topic, rate: Rate) -> TopicDetails {
-        let mut details = TopicDetails::from(TopicLine {
-            topic: name.to_owned(),
-            high_watermark: topic.high_watermark,
-            log_start_offset: topic.log_start_offset,
-            bytes: topic.bytes(),
-            records_per_s: rate.records_per_s,
-            bytes_per_s: rate.bytes_per_s,
-        });
-        details.records = topic.records();
-        details.keys = topic.table().map(RowTable::key_count).filter(|keys| *keys > 0);
-        details.delayed = Some(self.delayed.count_in(name)).filter(|delayed| *delayed > 0);
-        details.policy = topic.settings().cloned();
         let retention = match topic.settings() {
             _ if self.streams.deletes_consumed(name) && self.streams.keeps_by_interest(name) => {
                 Some("interest")
@@ -36,13 +24,24 @@ impl State {
             Some(settings) if settings.retention == Retention::Done => Some("done"),
             _ => None,
         };
-        details.retention = retention.map(str::to_owned);
-        details
+        TopicDetails {
+            topic: name.to_owned(),
+            high_watermark: topic.high_watermark,
+            log_start_offset: topic.log_start_offset,
+            bytes: topic.bytes(),
+            records_per_s: rate.records_per_s,
+            bytes_per_s: rate.bytes_per_s,
+            records: topic.records(),
+            keys: topic.table().map(RowTable::key_count).filter(|keys| *keys > 0),
+            delayed: Some(self.delayed.count_in(name)).filter(|delayed| *delayed > 0),
+            settings: topic.settings().cloned(),
+            retention: retention.map(str::to_owned),
+        }
     }
 
     /// Describes a group of log format 1 or 2 for a listing. The number of members is left unset.
-    pub fn group_line(&self, topic: &str, name: &str, group: &GroupState) -> GroupLine {
-        GroupLine {
+    pub fn group_line(&self, topic: &str, name: &str, group: &GroupState) -> GroupDetails {
+        GroupDetails {
             topic: topic.to_owned(),
             group: name.to_owned(),
             next_offset: group.next_offset(),
@@ -52,12 +51,12 @@ impl State {
             dead_letters: group.dead_letters(),
             ack_timeout_ms: group.settings.ack_timeout_ms,
             max_deliveries: group.settings.max_deliveries,
-            members: None,
+            ..GroupDetails::default()
         }
     }
 
     /// Describes the groups that use log format 1 or 2. Includes only those whose topic `is_requested` accepts.
-    pub fn group_lines(&self, is_requested: impl Fn(&str) -> bool) -> Vec<GroupLine> {
+    pub fn group_lines(&self, is_requested: impl Fn(&str) -> bool) -> Vec<GroupDetails> {
         let all = self.groups.iter().filter(|(topic, ..)| is_requested(topic));
         all.map(|(topic, name, group)| self.group_line(topic, name, group))
             .collect()

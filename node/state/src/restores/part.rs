@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use wiber_protocol::{
     codec::{Compact, Fixed},
-    settings::TopicPolicy,
+    settings::TopicSettings,
     wire,
 };
 
@@ -40,7 +40,7 @@ pub(crate) enum RestorePart {
         needs: NeededCapacity,
     },
     Topic {
-        settings: Option<TopicPolicy>,
+        settings: Option<TopicSettings>,
         start: u64,
         register: Option<Register>,
     },

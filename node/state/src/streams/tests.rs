@@ -11,7 +11,7 @@ use wiber_protocol::{
         Ack, AckPolicy, ConsumerDefinition, ConsumerOp, ConsumerStart, DeliveryRequest, Rollup,
         StreamMessage, StreamOp, StreamRefusal,
     },
-    topic_op::{Discard, Setting, TopicOp, TopicSettings},
+    topic_op::{Discard, Setting, TopicAction, TopicSettings},
     upkeep::{ClusterLimits, Upkeep},
 };
 
@@ -328,7 +328,7 @@ fn a_rollup_respects_the_limits_and_the_protection_of_its_topic() {
     }
     let roll_up = |case: &mut StreamFixture, subject: &str, setting| {
         let change = Extras {
-            topic_op: Some(TopicOp::Set(vec![Setting::Discard(Discard::New), setting]).into()),
+            topic_op: Some(TopicAction::set(vec![Setting::Discard(Discard::New), setting])),
             ..Extras::default()
         };
         let message = Extras {

@@ -17,7 +17,7 @@ use wiber_protocol::{
         Ack, AckPolicy, ConsumerDefinition, ConsumerOp, ConsumerStart, DeliveryRequest, Fulfilment, Life,
         Rollup, StreamDefinition, StreamMessage, StreamOp, StreamRules, Timing, WorkRules,
     },
-    topic_op::{Setting, TopicAction, TopicOp, TopicSettings},
+    topic_op::{Setting, TopicAction, TopicSettings},
     upkeep::{Chunk, ClusterLimits, Upkeep},
     work::{GroupChanges, OnExhausted, Order},
     work_op::{Joiner, Letter, Parting, Receipt, Verdict, WorkAction, WorkOp},
@@ -389,24 +389,24 @@ impl RandomLog {
             .next()
             .map(|(id, _)| id.to_owned());
         let op = match self.random_below(12) {
-            0 => TopicOp::Delete,
-            1 => TopicOp::Create {
+            0 => TopicAction::Delete,
+            1 => TopicAction::Create {
                 settings: TopicSettings::default(),
                 from_one: true,
             },
-            2..4 => TopicOp::Purge {
+            2..4 => TopicAction::Purge {
                 before: Some(self.random_recent_offset(topic)),
                 key: self.pick(KEYS).filter(|_| self.one_in(2)).map(Into::into),
             },
-            4..7 => TopicOp::Cancel { id: delayed? },
-            _ => TopicOp::Set(vec![
+            4..7 => TopicAction::Cancel { id: delayed? },
+            _ => TopicAction::set(vec![
                 Setting::MaxAgeMs(self.sometimes(3, 2_000)),
                 Setting::MaxRecords(self.sometimes(3, 40)),
                 Setting::MaxBytes(self.sometimes(5, 900)),
                 Setting::KeepPerKey(self.sometimes(4, 3)),
             ]),
         };
-        Some(record(topic, |extras| extras.topic_op = Some(op.into())))
+        Some(record(topic, |extras| extras.topic_op = Some(op)))
     }
 
     fn stream_change(&mut self) -> Option<Record> {
@@ -446,9 +446,14 @@ impl RandomLog {
                 let topic = self.state.topics.get("S");
                 StreamOp::Define {
                     definition,
-                    settings: topic
-                        .and_then(|topic| topic.settings().map(Into::into))
-                        .unwrap_or_default(),
+                    settings: topic.and_then(|topic| topic.settings()).map_or_else(
+                        TopicSettings::default,
+                        |of| TopicSettings {
+                            retention: TopicSettings::DEFAULT.retention,
+                            keep_done_ms: TopicSettings::DEFAULT.keep_done_ms,
+                            ..of.clone()
+                        },
+                    ),
                     first_offset: 0,
                     replaces: old.map_or(0, |(revision, _)| revision),
                 }

@@ -416,8 +416,8 @@ fn the_mutants_of_a_restore_are_found() {
 
 #[test]
 fn a_gap_counts_against_times_to_live_and_delays_and_not_against_retention() {
-    use wiber_protocol::{record::Delay, settings::TopicPolicy};
-    let (mut state, mut settings) = (schedules::state_in_format(5), TopicPolicy::DEFAULT);
+    use wiber_protocol::{record::Delay, settings::TopicSettings};
+    let (mut state, mut settings) = (schedules::state_in_format(5), TopicSettings::DEFAULT);
     settings.max_age_ms = Some(5_000);
     let living = |ttl_ms| random_log::record("t", |extras| extras.ttl_ms = ttl_ms);
     let delayed = |ms: u64| Record {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use wiber_protocol::{
     chat::{
         conversation::HEADER_SENDER,
-        op::{ChatChange, ChatOp, ChatOutcome, ChatRefusal, Erasure, HEADER_QUIET, Seen},
+        op::{ChatChange, ChatOp, ChatOutcome, ChatRefusal, Erasure, HEADER_QUIET, Notice, Seen},
         rooms::{Grant, MAX_BLOCKS_OF_PERSON, MAX_PARTICIPANTS, MAX_ROOMS_OF_PERSON},
     },
     jobs::QueueChanges,
@@ -67,7 +67,14 @@ fn message(state: &State, person: &str, seen: u64, is_quiet: bool) -> Record {
 
 fn notice(state: &State, target: u64) -> Record {
     let created = state.topics.get(ROOM).map_or(0, |topic| topic.created_index);
-    let mut record = chat(ROOM, ChatOp::Delete { target, created });
+    let mut record = chat(
+        ROOM,
+        ChatOp::Delete(Notice {
+            target,
+            created,
+            erasure: None,
+        }),
+    );
     record.headers.push((HEADER_QUIET.into(), "true".into()));
     record
 }
@@ -76,10 +83,10 @@ fn notice(state: &State, target: u64) -> Record {
 fn erasure(state: &State, person: &str, offsets: &[u64]) -> Record {
     let (target, earlier) = offsets.split_last().unwrap();
     let mut record = notice(state, *target);
-    record.extras.as_mut().unwrap().erasure = Some(Box::new(Erasure {
+    record.extras.as_mut().unwrap().set_erasure(Erasure {
         earlier: earlier.iter().copied().collect(),
         author: Rooms::author_hash(person),
-    }));
+    });
     record
 }
 

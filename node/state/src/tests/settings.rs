@@ -2,7 +2,7 @@
 
 use wiber_protocol::{
     record::{Extras, Origin},
-    topic_op::{Setting, TopicOp},
+    topic_op::{Setting, TopicAction},
     upkeep::{Chunk, Copied},
 };
 
@@ -57,11 +57,11 @@ fn keyed_record(key: u64) -> Record {
     )
 }
 
-pub(super) fn change(topic: &str, op: TopicOp) -> Record {
+pub(super) fn change(topic: &str, op: TopicAction) -> Record {
     message(
         topic,
         Extras {
-            topic_op: Some(op.into()),
+            topic_op: Some(op),
             ..Extras::default()
         },
     )
@@ -79,7 +79,7 @@ fn a_new_bound_on_a_large_table_takes_effect_over_several_entries_and_across_a_r
     ] {
         let mut state = state_in_format_2(ClusterLimits::default());
         apply_at(&mut state, 1, (0..40_000).map(|n| keyed_record(n % 7)));
-        apply_at(&mut state, 2, [change("t", TopicOp::Set(vec![setting]))]);
+        apply_at(&mut state, 2, [change("t", TopicAction::set(vec![setting]))]);
         assert!((10_000..40_000).contains(&topic(&state).records()));
         let mut state = State::restore(state.limits, state.snapshot(), []).unwrap();
         while state.next_work_ms().is_some() {
@@ -101,7 +101,7 @@ fn a_bounded_topic_without_keys_needs_no_memory_for_each_record() {
         1,
         [change(
             "t",
-            TopicOp::Create {
+            TopicAction::Create {
                 settings,
                 from_one: false,
             },
@@ -119,7 +119,7 @@ fn a_bounded_topic_without_keys_needs_no_memory_for_each_record() {
 fn a_deleted_name_continues_its_offsets_for_a_week_and_then_begins_at_one() {
     for (after_ms, offset) in [(DELETED_TOPIC_TTL_MS - 1, 2), (DELETED_TOPIC_TTL_MS, 1)] {
         let mut state = state_in_format_2(ClusterLimits::default());
-        apply_at(&mut state, 0, [keyed_record(1), change("t", TopicOp::Delete)]);
+        apply_at(&mut state, 0, [keyed_record(1), change("t", TopicAction::Delete)]);
         apply_at(&mut state, after_ms, [keyed_record(1)]);
         assert_eq!(
             (topic(&state).high_watermark, topic(&state).records()),
@@ -137,7 +137,12 @@ fn for_lack_of_memory_the_topics_deleted_so_far_are_forgotten_from_format_8_on()
             let step = Upkeep::decode(step.encode()).unwrap();
             state.apply(LogId { term: 1, index }, 50, &Change::Upkeep(step));
         };
-        let deleted = |name| [message(name, Extras::default()), change(name, TopicOp::Delete)];
+        let deleted = |name| {
+            [
+                message(name, Extras::default()),
+                change(name, TopicAction::Delete),
+            ]
+        };
         upkeep(&mut state, Upkeep::Format(format, ClusterLimits::default()));
         apply_at(&mut state, 100, deleted("first"));
         assert_eq!(state.can_forget_deleted(), format == 8);
@@ -168,7 +173,10 @@ fn deleted_topics_are_bounded_like_existing_ones() {
         let outcomes = apply_at(
             &mut state,
             1,
-            [message(name, Extras::default()), change(name, TopicOp::Delete)],
+            [
+                message(name, Extras::default()),
+                change(name, TopicAction::Delete),
+            ],
         );
         assert_eq!(outcomes[1], PublishOutcome::TopicChanged { removed: 1 });
     }
@@ -207,7 +215,7 @@ fn the_ids_of_a_forgotten_topic_do_not_answer_for_its_successor() {
         apply_at(
             &mut state,
             clock_ms,
-            [record(name, "a", "x", 1), change(name, TopicOp::Delete)],
+            [record(name, "a", "x", 1), change(name, TopicAction::Delete)],
         );
     }
     let outcomes = apply_at(
@@ -233,7 +241,7 @@ fn a_new_chunk_is_wholly_live() {
     };
     let purge = change(
         "t",
-        TopicOp::Purge {
+        TopicAction::Purge {
             before: Some(1_001),
             key: None,
         },

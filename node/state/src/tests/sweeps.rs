@@ -4,7 +4,7 @@ use wiber_protocol::{
     pattern::Pattern,
     record::{Delay, Extras},
     stream_op::{StreamDefinition, StreamOp},
-    topic_op::{Setting, TopicAction, TopicOp, TopicSettings},
+    topic_op::{Setting, TopicAction, TopicSettings},
 };
 
 use super::{
@@ -66,7 +66,7 @@ fn purges() -> impl Strategy<Value = Record> {
     prop_oneof![
         (before(), 0..4_u8).prop_map(|(before, key)| {
             let (before, key) = (Some(before), key_text(key));
-            change("t", TopicOp::Purge { before, key })
+            change("t", TopicAction::Purge { before, key })
         }),
         (filter, before(), prop_oneof![Just(0), 0..60_u64]).prop_map(|(filter, before, keep)| {
             let filter = filter.map(|filter| Pattern::new(filter).unwrap());
@@ -152,7 +152,7 @@ fn a_topic_with_many_delayed_records_is_deleted_after_them_and_a_retry_waits_too
     let delete = Record {
         client_id: true,
         id: "delete".to_owned(),
-        ..change("t", TopicOp::Delete)
+        ..change("t", TopicAction::Delete)
     };
     for log_index in [4, 5] {
         let outcomes = apply_at(&mut state, 0, [delete.clone()]);
@@ -166,7 +166,7 @@ fn a_topic_with_many_delayed_records_is_deleted_after_them_and_a_retry_waits_too
     }
     // While the topic is being deleted, it must refuse publishes and changes of settings. Otherwise they would be
     // acknowledged, and then vanish with the topic.
-    let set = change("t", TopicOp::Set(Vec::new()));
+    let set = change("t", TopicAction::set(Vec::new()));
     assert_eq!(
         apply_at(&mut state, 0, [keyed_record(1), set]),
         [PublishOutcome::TopicBusy; 2]
@@ -205,7 +205,7 @@ fn retention_visits_many_topics_in_several_steps_and_nobody_reads_in_between() {
 #[test]
 fn a_tombstone_leaves_the_many_versions_of_its_key_to_a_sweep() {
     let mut state = state_with_keys(|limits| Upkeep::Format(3, limits), &[1; 600]);
-    let keep = TopicOp::Set(vec![Setting::KeepPerKey(Some(1_000))]);
+    let keep = TopicAction::set(vec![Setting::KeepPerKey(Some(1_000))]);
     apply_at(&mut state, 0, [change("t", keep)]);
     let extras = Extras {
         key: key_text(1),

@@ -3,7 +3,7 @@
 //! A topic's *bounds* are its limits `max_records`, `max_bytes` and `max_age_ms`. A topic tracks a record either
 //! individually, as a *row* of its table, or as part of a *span* of consecutive records (`topic.rs`).
 
-use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
+use wiber_protocol::{record::Record, settings::TopicSettings, topic_op::Discard};
 
 use super::{Arrival, DEFAULT_SETTINGS, Span, Topic, WorkBudget, push_tightly, spans::narrow};
 use crate::{DeliveryTerms, Invariant, Row, RowTable, extent::Run, mutant};
@@ -240,7 +240,7 @@ impl Topic {
 
     /// Replaces the settings, and starts to delete the records beyond the new bounds. Records older than `max_age_ms`
     /// expire later, see [`Self::next_expiry_ms`].
-    pub(crate) fn configure(&mut self, settings: TopicPolicy) {
+    pub(crate) fn configure(&mut self, settings: TopicSettings) {
         let keeps_fewer = settings
             .keep_per_key
             .is_some_and(|new| self.effective_settings().keep_per_key.is_none_or(|old| new < old));
@@ -254,7 +254,7 @@ impl Topic {
     /// Exempts the topic from the cluster's `retention`, which skips every topic that has settings.
     pub(crate) fn keep_history(&mut self) {
         if self.settings().is_none() {
-            self.configure(TopicPolicy::default());
+            self.configure(TopicSettings::default());
         }
     }
 
@@ -267,7 +267,7 @@ impl Topic {
         }
     }
 
-    pub(super) fn set_settings(&mut self, settings: Option<TopicPolicy>) {
+    pub(super) fn set_settings(&mut self, settings: Option<TopicSettings>) {
         self.has_settings = settings.is_some();
         let own = settings
             .filter(|settings| settings != DEFAULT_SETTINGS)

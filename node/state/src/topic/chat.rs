@@ -154,7 +154,7 @@ impl Topic {
                 .add(offset, record.header(HEADER_QUIET).is_some(), last_index);
         }
         let extras = record.extras();
-        if (extras.amendment.is_some()
+        if (extras.amendment().is_some()
             || extras.is_of_chat_import()
             || extras.restored.is_some() && format.at_least(AMENDMENTS_FORMAT))
             && let Some(event) = Event::of(record)

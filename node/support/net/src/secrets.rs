@@ -6,7 +6,7 @@ mod patterns;
 use std::{fs, io, path::Path};
 
 use data_encoding::{BASE64, HEXLOWER};
-use wiber_protocol::text::Decoder;
+use wiber_protocol::text::to_utf8;
 
 /// Reads a file in UTF-8 or UTF-16, and drops the byte order mark of each file that was joined into it.
 pub fn read_text(path: &Path) -> io::Result<String> {
@@ -46,18 +46,6 @@ pub fn is_all_public(bytes: &[u8]) -> bool {
             is_in_public_block &= !line.starts_with("-----END ");
             is_in_public_block || line.is_empty() || is_public(line)
         })
-}
-
-/// Converts UTF-16 that begins with two Latin characters. A byte order mark alone is no proof of UTF-16, because
-/// random bytes can begin with one.
-fn to_utf8(bytes: &[u8]) -> Vec<u8> {
-    match bytes {
-        [0xff, 0xfe, 1..=255, 0, 1..=255, 0, ..]
-        | [0xfe, 0xff, 0, 1..=255, 0, 1..=255, ..]
-        | [1..=255, 0, 1..=255, 0, ..]
-        | [0, 1..=255, 0, 1..=255, ..] => Decoder::detect(&bytes[..4]).decode(bytes, true),
-        _ => bytes.to_vec(),
-    }
 }
 
 fn without_marks(text: &str) -> String {

@@ -79,7 +79,7 @@ fn feed() -> Arc<Feed> {
 
 fn push(feed: &Feed, offset: u64, key: Option<&str>) {
     let mut details = Box::<RecordDetails>::default();
-    (details.line.offset, details.key) = (offset, key.map(Into::into));
+    (details.offset, details.key) = (offset, key.map(Into::into));
     feed.push(offset, Record::new(details, None));
 }
 
@@ -172,8 +172,8 @@ fn a_notice_removes_its_message_from_the_feed_and_from_pages_that_were_loaded_be
     let feed = feed();
     let delete = |offset: u64, target: u64| {
         let mut details = Box::<RecordDetails>::default();
-        details.line.offset = offset;
-        (details.line.headers).insert(HEADER_DELETED.to_owned(), target.to_string());
+        details.offset = offset;
+        (details.headers).insert(HEADER_DELETED.to_owned(), target.to_string());
         feed.push(offset, Record::new(details, None));
         feed.0.lock().first
     };
@@ -204,10 +204,9 @@ fn a_notice_removes_the_edits_of_its_message_from_the_feed() {
     let feed = feed();
     let push_event = |offset: u64, kind: message::EventKind| {
         let mut details = Box::<RecordDetails>::default();
-        details.line.offset = offset;
-        details.line.id = format!("{}2", kind.id_prefix());
+        details.offset = offset;
+        details.id = format!("{}2", kind.id_prefix());
         details
-            .line
             .headers
             .extend(message::Event { kind, target: 2 }.headers());
         feed.push(offset, Record::new(details, None));
@@ -226,12 +225,12 @@ fn the_notice_of_an_erasure_removes_all_records_from_the_feed_and_from_earlier_p
     let seat = FeedCursor::new(feed.clone(), 1, 1, None);
     let before = seat.required_end();
     let mut notice = Box::<RecordDetails>::default();
-    notice.line.offset = 11;
+    notice.offset = 11;
     for (name, value) in [
         (HEADER_DELETED, "5"),
         (wiber_protocol::chat::op::HEADER_ERASED, "3"),
     ] {
-        notice.line.headers.insert(name.to_owned(), value.to_owned());
+        notice.headers.insert(name.to_owned(), value.to_owned());
     }
     feed.push(11, Record::new(notice, None));
     assert_eq!(feed.0.lock().first, 11);

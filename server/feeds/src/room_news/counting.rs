@@ -7,9 +7,7 @@ use std::{collections::BTreeMap, ops::Deref, sync::Arc};
 
 use wiber_protocol::chat::{
     calls::Changes,
-    labels::Labels,
     people::NewsKind,
-    requests::LabelledChanges,
     rooms::{EXACT_UNREAD, Participation, RoomSummary},
 };
 
@@ -17,16 +15,14 @@ use wiber_protocol::chat::{
 #[derive(Default)]
 pub struct NewsPage {
     pub changes: Changes,
-    pub(crate) labels: Labels,
     /// By room and person. Each holds for the room's summary in this page.
     pub(crate) counts: BTreeMap<(Arc<str>, Arc<str>), Counted>,
 }
 
-impl From<LabelledChanges> for NewsPage {
-    fn from(LabelledChanges { changes, labels }: LabelledChanges) -> Self {
+impl From<Changes> for NewsPage {
+    fn from(changes: Changes) -> Self {
         Self {
             changes,
-            labels,
             counts: BTreeMap::new(),
         }
     }

@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use serde::Deserialize;
+use wiber_protocol::chat::calls::{Call, Order};
 
 use crate::app_port::{
     rights::PERSONAL_PREFIX,
@@ -73,25 +74,26 @@ impl Scope {
                 Self::new(Kind::Presence, &asked.channel)
             }
             Request::History(asked) => Self::new(Kind::History, &asked.channel),
-            Request::Rpc(call) if ["conversations", "blocks"].contains(&&*call.method) => {
-                Self::new(Kind::List, "")
-            }
             Request::Rpc(call) => Self::of_call(call).unwrap_or_else(|| Self::new(Kind::Exclusive, "")),
             Request::Ping | Request::Send => Self::new(Kind::Ping, ""),
         }
     }
 
-    fn of_call(call: &Rpc) -> Option<Self> {
+    fn of_call(rpc: &Rpc) -> Option<Self> {
+        let (_, rules) = Call::of_users().find(|(call, _)| call.name == rpc.method)?;
+        if rules.order == Order::List {
+            return Some(Self::new(Kind::List, ""));
+        }
         // The call itself reports wrong arguments.
-        let Target { channel, offset } = serde_json::from_slice(&call.data).ok()?;
-        let kind = match call.method.as_str() {
-            "send" | "edit" | "react" => Kind::Send,
-            "typing" => Kind::Typing,
-            "read" => Kind::Mark(offset),
-            "set" => Kind::Set,
-            "history" | "messages" | "report" => Kind::History,
-            "participants" => Kind::Presence,
-            _ => return None,
+        let Target { channel, offset } = serde_json::from_slice(&rpc.data).ok()?;
+        let kind = match rules.order {
+            Order::Send => Kind::Send,
+            Order::Typing => Kind::Typing,
+            Order::Mark => Kind::Mark(offset),
+            Order::Set => Kind::Set,
+            Order::History => Kind::History,
+            Order::Presence => Kind::Presence,
+            Order::Alone | Order::List => return None,
         };
         Some(Self::new(kind, &channel))
     }

@@ -1,10 +1,7 @@
 //! Has the backend check a user's record before it is stored.
 
 use tokio::time::Instant;
-use wiber_protocol::chat::{
-    calls::Declined,
-    requests::{self, Request, Response, Stored},
-};
+use wiber_protocol::chat::calls::{self, Declined, Repeated, Request, Response, Stored};
 
 use super::{CALL_TIMEOUT, Store};
 use crate::app_figures::Cause;
@@ -60,19 +57,15 @@ impl Store {
         }
         let _place = self.place_for_call(false).await?;
         let mut cost = 0;
-        let request = Request::Recognise(Box::new(request()));
-        let first = Box::pin(
-            self.client
-                .request_chat(request, until, &mut cost, Response::stored),
-        )
-        .await;
+        let request = Request::Recognise(Repeated(Box::new(request())));
+        let first = Box::pin(self.client.call(request, until, &mut cost, Response::stored)).await;
         user.account.spend_cost(cost, Instant::now());
         match first {
             Ok(stored) => Ok(Checked::Repeated(stored)),
             Err(error)
                 if matches!(
                     error.cause(),
-                    Some(requests::Cause::Declined(Declined::Denied) | requests::Cause::IdConflict)
+                    Some(calls::Cause::Declined(Declined::Denied) | calls::Cause::IdConflict)
                 ) =>
             {
                 Err(refusal)

@@ -6,7 +6,7 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 use wiber_protocol::{
-    chat::calls::{Call, Reply},
+    chat::calls::{Request, Response},
     gateway::{Refusing, UserOutage},
 };
 
@@ -42,8 +42,8 @@ impl Store {
     pub(crate) async fn check_ready(&self) -> Result<(), &'static str> {
         self.check_nodes()?;
         // Any strong read needs a majority, so make an arbitrary one: ask whether the user `-` was removed.
-        let (call, until) = (Call::Removal("-".to_owned()), Instant::now() + READY_TIMEOUT);
-        match Box::pin(self.client.call(call, until, &mut 0, Reply::removal)).await {
+        let (call, until) = (Request::Removal("-".to_owned()), Instant::now() + READY_TIMEOUT);
+        match Box::pin(self.client.call(call, until, &mut 0, Response::removal)).await {
             Err(_) => Err(NO_MAJORITY),
             Ok(_) if self.free_capacity().is_none() => Err(NO_STATUS),
             Ok(_) if *self.app_queue.borrow() != AppQueueState::Begun => Err(NO_APP_QUEUE),

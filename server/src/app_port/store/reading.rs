@@ -1,4 +1,4 @@
-//! Follows topics, and reads history and lists, for a user.
+//! Follows topics, and reads history and other pages, for a user.
 
 use std::time::Duration;
 
@@ -6,12 +6,10 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep_until, timeout},
 };
-use wiber_client::{Conversation, ConversationQuery, RecordLine, Subscribe, SubscribeStart};
+use wiber_client::{RecordDetails, Subscribe, SubscribeStart};
 use wiber_feeds::Reader;
 use wiber_protocol::chat::{
-    calls::{Call, Caller, Epoch, HistoryPage, ListPage, Opened, Position, Reply, Start},
-    message::MessagePage,
-    requests::{MessagesQuery, Request, Response},
+    calls::{Caller, Epoch, HistoryPage, Opened, Position, Request, Response, Start},
     rooms::Access,
 };
 
@@ -111,13 +109,13 @@ impl Store {
         (caller, right): (Caller, Right),
         saved: Option<Position>,
     ) -> Result<Opened, Refusal> {
-        let call = Call::Open {
+        let call = Request::Open {
             topic: topic.to_owned(),
             caller,
             right,
             saved,
         };
-        self.call(call, Instant::now(), &mut 0, Reply::opened).await
+        self.request(call, Instant::now(), &mut 0, Response::opened).await
     }
 
     /// Reads a page of history. Fails if the offset in `start` comes from another `epoch` than the topic's current one.
@@ -133,84 +131,18 @@ impl Store {
         user.try_consume(RefusingRateLimit::Reads)?;
         let caller = caller(user, Right::History, channel)?;
         let (topic, epoch) = (channel.to_owned(), epoch.to_owned());
-        self.read_page(
+        self.request_page(
             user,
-            Call::History {
+            Request::History {
                 topic,
                 caller,
                 start,
                 epoch,
                 limit,
             },
-            Reply::history,
+            Response::history,
         )
         .await
-    }
-
-    /// Lists the user's conversations and rooms, without those that the user may not subscribe to.
-    pub(crate) async fn conversations(
-        &self,
-        user: &User,
-        after: Option<String>,
-        limit: u64,
-    ) -> Result<ListPage, Refusal> {
-        user.try_consume(RefusingRateLimit::Reads)?;
-        let mut query = ConversationQuery::new(user.name());
-        query.after = after;
-        if query.after.is_some() && query.place().is_none() {
-            return Err(Refusal::bad_request(
-                "`after` is the `next_after` of the previous page",
-            ));
-        }
-        let (person, after, listable) = (query.person, query.after, user.rights.read().listable());
-        self.read_page(
-            user,
-            Call::List {
-                person,
-                after,
-                limit,
-                listable,
-            },
-            Reply::list,
-        )
-        .await
-    }
-
-    /// Returns one row of the user's list, also a hidden one.
-    pub(crate) async fn conversation(
-        &self,
-        user: &User,
-        channel: String,
-    ) -> Result<Option<Conversation>, Refusal> {
-        user.try_consume(RefusingRateLimit::Reads)?;
-        let person = caller(user, Right::Subscribe, &channel)?.person;
-        let request = Request::Row { person, channel };
-        request.check()?;
-        let mut page = self
-            .request_page(user, request, |response| response.reply()?.list())
-            .await?;
-        Ok(page.rows.pop())
-    }
-
-    pub(crate) async fn messages(
-        &self,
-        user: &User,
-        mut query: MessagesQuery,
-    ) -> Result<MessagePage, Refusal> {
-        user.try_consume(RefusingRateLimit::Reads)?;
-        query.caller = Some(caller(user, Right::History, &query.channel)?);
-        self.request_page(user, Request::Messages(query), Response::messages)
-            .await
-    }
-
-    pub(super) async fn read_page<T>(
-        &self,
-        user: &User,
-        call: Call,
-        pick: fn(Reply) -> Option<T>,
-    ) -> Result<T, Refusal> {
-        self.request_page(user, call.into(), |response| pick(response.reply()?))
-            .await
     }
 
     /// Makes a request that reads the log, and lets the user wait until their rate allows for its cost.
@@ -243,7 +175,7 @@ pub(super) fn charge_subscription(user: &User, opener: OpenedBy) -> Result<(), R
     Ok(())
 }
 
-pub(crate) fn size_of_body(record: &RecordLine) -> usize {
+pub(crate) fn size_of_body(record: &RecordDetails) -> usize {
     record.data.as_ref().unwrap_or(&record.text).len()
 }
 

@@ -3,25 +3,20 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::time::{Instant, timeout_at};
-use wiber_client::{QueueChanges, calls::RequestError};
-use wiber_protocol::chat::{
-    calls::Declined,
-    requests::{Cause, Report, Reported, Request, Response},
-};
+use wiber_client::{QueueChanges, calls::CallError};
+use wiber_protocol::chat::calls::{Cause, Declined, Report, Reported, Request, Response};
 
-use super::{CALL_TIMEOUT, Store, caller};
-use crate::app_port::{limits::RefusingRateLimit, refusal::Refusal, rights::Right, user::User};
+use super::{CALL_TIMEOUT, Store};
+use crate::app_port::{refusal::Refusal, user::User};
 
 /// What a report costs beyond its data, which only the node knows.
 const REPORT_BYTES: u64 = 1 << 10;
 
 impl Store {
-    pub(crate) async fn report(&self, user: &User, mut report: Report) -> Result<Reported, Refusal> {
-        user.try_consume(RefusingRateLimit::Messages)?;
+    pub(super) async fn report(&self, user: &User, mut report: Report) -> Result<Reported, Refusal> {
         let queue = self.policy.reports.as_ref();
         let queue = queue.ok_or_else(|| Refusal::not_available("the gateway has no --app-reports"))?;
         report.queue.clone_from(queue);
-        report.caller = caller(user, Right::Subscribe, &report.channel)?;
         let request = Request::Report(report);
         request.check()?;
         if user.account.spend_cost(0, Instant::now()).is_some() {
@@ -37,12 +32,12 @@ impl Store {
         let mut ask = async || {
             Box::pin(
                 self.client
-                    .request_chat(request.clone(), until, &mut cost, Response::reported),
+                    .call(request.clone(), until, &mut cost, Response::reported),
             )
             .await
         };
         let mut result = ask().await;
-        if result.as_ref().err().and_then(RequestError::cause) == Some(Cause::Declined(Declined::NoQueue)) {
+        if result.as_ref().err().and_then(CallError::cause) == Some(Cause::Declined(Declined::NoQueue)) {
             let declaring = Box::pin(self.client.declare_queue(queue, QueueChanges::default()));
             let declared = timeout_at(until, declaring)
                 .await

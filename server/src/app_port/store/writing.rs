@@ -1,16 +1,16 @@
-//! Stores a user's messages, edits, reactions and read markers.
+//! Stores a user's messages, edits and reactions.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::time::Instant;
-use wiber_client::calls::RequestError;
+use wiber_client::calls::CallError;
 use wiber_protocol::{
     chat::{
-        calls::{Allowance, Call, Declined, NewMessage, Position, Reply},
+        calls::{
+            Action, Allowance, Amendment, Cause, Declined, Draft, NewMessage, Request, Response, Stored,
+        },
         data::Data,
         message::id_prefix,
-        requests::{Action, Amendment, Cause, Request, Response, Stored},
-        rooms::check_room,
     },
     line::check_id,
 };
@@ -22,7 +22,7 @@ use crate::{
         check::{Question, Turn},
         limits::RefusingRateLimit,
         refusal::Refusal,
-        rights::{Right, is_conversation_of},
+        rights::Right,
         user::User,
     },
 };
@@ -31,32 +31,53 @@ const MAX_ID_BYTES: usize = 128;
 /// The disk space of a message and of the record that marks it as read, without the data, the id and the names.
 const RECORD_BYTES: usize = 350;
 
-#[derive(Default)]
-pub(crate) struct SendOptions<'a> {
-    pub id: Option<&'a str>,
-    pub seen: Option<Position>,
-    pub is_quiet: bool,
-}
-
 impl Store {
-    /// Stores a message with the user as its sender. The record contains nothing specific to the socket, so a retry on
-    /// another socket counts as the same message.
-    pub(crate) async fn send(
+    /// Serves Centrifugo's command `publish`.
+    pub(crate) async fn publish(
         &self,
         user: &User,
-        channel: &str,
-        SendOptions { id, seen, is_quiet }: SendOptions<'_>,
-        data: &Data,
+        channel: String,
+        data: Data,
         turn: &Turn,
     ) -> Result<Stored, Refusal> {
-        let (allowance, bytes) = check_record(user, channel, id, data)?;
+        user.try_consume(RefusingRateLimit::Messages)?;
+        let draft = Draft {
+            caller: caller(user, Right::Publish, &channel)?,
+            channel,
+            id: None,
+            data,
+            seen: None,
+            is_quiet: false,
+        };
+        self.send(user, draft, turn).await
+    }
+
+    /// Stores a message with the user as its sender. The record contains nothing specific to the socket, so a retry on
+    /// another socket counts as the same message.
+    pub(crate) async fn send(&self, user: &User, draft: Draft, turn: &Turn) -> Result<Stored, Refusal> {
+        let arrived = Instant::now();
+        let stored = self.store_message(user, &draft, turn).await?;
+        if !stored.duplicate {
+            self.figures.count_message(arrived);
+        }
+        Ok(stored)
+    }
+
+    async fn store_message(&self, user: &User, draft: &Draft, turn: &Turn) -> Result<Stored, Refusal> {
+        let Draft { channel, data, .. } = draft;
+        let id = draft.id.as_deref();
+        let bytes = check_record(user, channel, id, data)?;
+        let allowance = Allowance {
+            may_search: may_search(user),
+            ..draft.caller.allowance()
+        };
         let mut message = NewMessage {
-            topic: channel.to_owned(),
+            topic: channel.clone(),
             person: user.name().to_owned(),
             id: id.map_or_else(|| self.client.make_id(), |id| id_prefix(user.name()) + id),
             body: data.body_from_user(user.name(), channel),
-            seen,
-            is_quiet,
+            seen: draft.seen.clone(),
+            is_quiet: draft.is_quiet,
             user: Some(allowance),
         };
         let question = Question {
@@ -67,10 +88,10 @@ impl Store {
             data,
             encoding: data.encoding(),
             offset: None,
-            quiet: is_quiet,
+            quiet: draft.is_quiet,
         };
         let until = match self
-            .check(user, &question, turn, || Call::Send(message.clone()).into())
+            .check(user, &question, turn, || Request::Send(message.clone()))
             .await?
         {
             Checked::Accepted(until) => until,
@@ -78,7 +99,7 @@ impl Store {
         };
         let _place = self.place_for_call(true).await?;
         if let Some(stored) = self
-            .store(user, Call::Send(message.clone()).into(), bytes, until)
+            .store(user, Request::Send(message.clone()), bytes, until)
             .await?
         {
             return Ok(stored);
@@ -88,7 +109,7 @@ impl Store {
             may_create: true,
             ..allowance
         });
-        let stored = self.store(user, Call::Send(message).into(), bytes, until).await;
+        let stored = self.store(user, Request::Send(message), bytes, until).await;
         if stored
             .as_ref()
             .is_err_and(|refusal| *refusal != Refusal::OUTCOME_UNKNOWN)
@@ -99,16 +120,17 @@ impl Store {
     }
 
     /// Stores the user's edit or reaction.
-    pub(crate) async fn amend(&self, user: &User, asked: &Amendment, turn: &Turn) -> Result<Stored, Refusal> {
+    pub(super) async fn amend(&self, user: &User, asked: &Amendment, turn: &Turn) -> Result<Stored, Refusal> {
         let (call, data) = match &asked.action {
             Action::Edit(data) => ("edit", data),
             Action::React(reacted) => ("react", &reacted.to_data()),
         };
-        let (allowance, bytes) = check_record(user, &asked.channel, Some(&asked.id), data)?;
+        let bytes = check_record(user, &asked.channel, Some(&asked.id), data)?;
         let mut amendment = asked.clone();
-        amendment.person = Some(user.name().to_owned());
         amendment.id.insert_str(0, &id_prefix(user.name()));
-        amendment.user = Some(allowance);
+        if let Some(allowance) = &mut amendment.user {
+            allowance.may_search = may_search(user);
+        }
         let request = Request::Amend(amendment);
         request.check()?;
         let question = Question {
@@ -129,31 +151,6 @@ impl Store {
         self.store(user, request, bytes, until)
             .await?
             .ok_or(Refusal::UNAVAILABLE)
-    }
-
-    /// Moves the user's read marker forward, and returns its resulting offset.
-    pub(crate) async fn mark_read(
-        &self,
-        user: &User,
-        topic: String,
-        position: Position,
-    ) -> Result<u64, Refusal> {
-        user.try_consume(RefusingRateLimit::Reads)?;
-        let person = caller(user, Right::Subscribe, &topic)?.person;
-        if !is_conversation_of(user.name(), &topic) && check_room(&topic).is_err() {
-            return Err(Refusal::DENIED);
-        }
-        self.call(
-            Call::Read {
-                topic,
-                person,
-                position,
-            },
-            Instant::now(),
-            &mut 0,
-            Reply::read,
-        )
-        .await
     }
 
     /// Deducts a message from the user's budget and from the room of all users, or refuses it.
@@ -202,13 +199,9 @@ impl Store {
             request.allowance().is_some_and(|allowance| allowance.may_create),
         )?;
         let mut cost = 0;
-        let result = Box::pin(
-            self.client
-                .request_chat(request, until, &mut cost, Response::stored),
-        )
-        .await;
+        let result = Box::pin(self.client.call(request, until, &mut cost, Response::stored)).await;
         user.account.spend_cost(cost, Instant::now());
-        let cause = result.as_ref().err().and_then(RequestError::cause);
+        let cause = result.as_ref().err().and_then(CallError::cause);
         let is_denied = cause == Some(Cause::Forbidden);
         if is_denied || result.is_ok() {
             self.failures.lock().denied_send = is_denied.then(Instant::now);
@@ -216,7 +209,7 @@ impl Store {
         // A duplicate, or a message for a full topic, is found out only after the log has stored it. So it counts, too.
         let is_written = match &result {
             Ok(stored) => stored.offset.is_some(),
-            Err(RequestError::Unknown(_)) => true,
+            Err(CallError::Unknown(_)) => true,
             Err(_) => cause.is_some_and(|cause| {
                 !matches!(
                     cause,
@@ -232,24 +225,18 @@ impl Store {
         match result {
             Ok(stored) => Ok(Some(stored)),
             Err(_) if cause == Some(Cause::Declined(Declined::NeedsTopic)) => Ok(None),
-            Err(error @ RequestError::Unknown(_)) => {
-                Err(self.log_and_refuse(&error, Refusal::OUTCOME_UNKNOWN))
-            }
+            Err(error @ CallError::Unknown(_)) => Err(self.log_and_refuse(&error, Refusal::OUTCOME_UNKNOWN)),
             Err(error) => Err(self.call_refusal(&error)),
         }
     }
 }
 
-/// Checks the user's rate and tokens, and a record's id and size. Returns what the nodes must know of the user, and the
-/// disk space of the record.
-fn check_record(
-    user: &User,
-    channel: &str,
-    id: Option<&str>,
-    data: &Data,
-) -> Result<(Allowance, u64), Refusal> {
-    user.try_consume(RefusingRateLimit::Messages)?;
-    let is_granted = caller(user, Right::Publish, channel)?.is_granted;
+fn may_search(user: &User) -> bool {
+    user.account.spend_cost(0, Instant::now()).is_none()
+}
+
+/// Checks a record's id and size, and returns its disk space.
+fn check_record(user: &User, channel: &str, id: Option<&str>, data: &Data) -> Result<u64, Refusal> {
     let bytes = data.as_bytes().len();
     let max_bytes = user.account.limits.size_bytes;
     if bytes > max_bytes as usize {
@@ -258,12 +245,7 @@ fn check_record(
     if id.is_some_and(|id| id.len() > MAX_ID_BYTES || check_id(id).is_err()) {
         return Err(Refusal::bad_request("`id` has 1 to 128 bytes and no white space"));
     }
-    let allowance = Allowance {
-        is_granted,
-        may_create: false,
-        may_search: user.account.spend_cost(0, Instant::now()).is_none(),
-    };
     // The channel is also in the reader's record, and the user's name is also the prefix of a text.
     let names = id.map_or(0, str::len) + 2 * (channel.len() + user.name().len());
-    Ok((allowance, (RECORD_BYTES + bytes + names) as u64))
+    Ok((RECORD_BYTES + bytes + names) as u64)
 }

@@ -101,16 +101,15 @@ struct PulledJob {
 }
 
 impl From<RecordDetails> for PulledJob {
-    fn from(record: RecordDetails) -> Self {
-        let mut line = record.line;
+    fn from(mut record: RecordDetails) -> Self {
         Self {
-            id: line.id,
-            name: line.headers.remove(HEADER_JOB_NAME),
+            id: record.id,
+            name: record.headers.remove(HEADER_JOB_NAME),
             key: record.key,
-            text: line.data.is_none().then_some(line.text),
-            base64: line.data,
-            headers: line.headers,
-            attempt: line.delivery,
+            text: record.data.is_none().then_some(record.text),
+            base64: record.data,
+            headers: record.headers,
+            attempt: record.delivery,
             last: record.last,
             steps: record.steps,
             receipt: record.receipt,

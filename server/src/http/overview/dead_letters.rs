@@ -9,7 +9,7 @@ use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use tokio::time::timeout;
 use wiber_client::{
-    Client, Consistency, GroupLine, Publish, PublishOptions, Read, ReadError, ReadFrom, RecordDetails,
+    Client, Consistency, GroupDetails, Publish, PublishOptions, Read, ReadError, ReadFrom, RecordDetails,
 };
 use wiber_protocol::group_report::{DeadLetter, GroupReport, OffsetRange};
 
@@ -96,7 +96,7 @@ async fn read_open(
     let settled = |offset: u64| group.settled.iter().find(|range| range.contains(offset));
     let (mut letters, mut end) = (Vec::new(), u64::MAX);
     for _ in 0..MAX_READS {
-        let page = client.read_page_detailed(&read).await?;
+        let page = client.read_page(&read).await?;
         if end != u64::MAX && page.next_offset < end {
             // The dead letters are too large for one read, so the page stopped short of `end`. Read again from closer
             // to `end`, so that the list has no gap.
@@ -124,7 +124,7 @@ async fn read_open(
 ///
 /// Accepts only known values for `reason`, because it is shown to all users, and anybody can publish arbitrary text to
 /// a dead-letter topic.
-fn describe(record: &RecordDetails, group: &GroupLine) -> Option<DeadLetter> {
+fn describe(record: &RecordDetails, group: &GroupDetails) -> Option<DeadLetter> {
     let [topic, name, offset, deliveries, reason, ..] = ADDED_HEADERS.map(|key| record.headers.get(key));
     if (topic?, name?) != (&group.topic, &group.group) {
         return None;
@@ -169,7 +169,7 @@ pub(super) async fn republish(
 ) -> Result<Json<Published>, ApiError> {
     let client = gateway.messages.running_client()?;
     let page = client
-        .read_page_detailed(&Read::new(dead_topic, ReadFrom::Offset(offset)).limit(1))
+        .read_page(&Read::new(dead_topic, ReadFrom::Offset(offset)).limit(1))
         .await?;
     let missing = || ApiError::new(StatusCode::NOT_FOUND, "There is no dead letter at this offset.");
     let letter = page

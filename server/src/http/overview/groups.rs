@@ -99,7 +99,7 @@ async fn from_listings(
     group: Option<&str>,
 ) -> Result<TopicGroups, ApiError> {
     let client = gateway.messages.running_client()?;
-    let mut lines = client.groups_detailed(Some(topic)).await?;
+    let mut lines = client.groups(Some(topic)).await?;
     lines.retain(|line| line.topic == topic);
     let group_count = lines.len() as u64;
     lines.retain(|line| group.is_none_or(|name| name == line.group));

@@ -13,11 +13,11 @@ use wiber_api::{
     role::UserRole,
 };
 use wiber_client::{Client, Declined, JobFilter, JobRecord, JobStatus, MessagesQuery, RoomError, Window};
-use wiber_protocol::chat::raw::RawJson;
 use wiber_protocol::{
     chat::{
         conversation::{check_person, people_of},
         directory::title_in,
+        raw::RawJson,
     },
     line::check_topic,
 };

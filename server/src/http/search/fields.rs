@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use wiber_api::preview::{Needle, Preview, excerpt};
 use wiber_client::RecordDetails;
-use wiber_protocol::chat::conversation::{HEADER_SENDER, split_sender};
-use wiber_protocol::chat::raw::RawJson;
+use wiber_protocol::chat::{
+    conversation::{HEADER_SENDER, split_sender},
+    raw::RawJson,
+};
 
 use crate::request::ApiError;
 

@@ -6,7 +6,7 @@ use wiber_api::{
     message::{FollowedMessage, MessagePlace, MessageTrace},
     role::UserRole,
 };
-use wiber_client::{Consistency, Read, ReadError, ReadFrom, RecordLine};
+use wiber_client::{Consistency, Read, ReadError, ReadFrom, RecordDetails};
 use wiber_protocol::line::check_topic;
 
 use super::search;
@@ -84,11 +84,11 @@ pub(super) async fn read(
     let read = Read::new(topic, offset.map_or(ReadFrom::Last, ReadFrom::Offset))
         .limit(1)
         .consistency(Consistency::Local);
-    let mut page = match gateway.messages.running_client()?.read_page_detailed(&read).await {
+    let mut page = match gateway.messages.running_client()?.read_page(&read).await {
         Err(ReadError::OffsetOutOfRange { .. }) => return Ok(None),
         page => page?,
     };
-    let record = page.records.pop().map(|record| record.line);
+    let record = page.records.pop();
     let record = record.filter(|record| offset.is_none_or(|offset| offset == record.offset));
     Ok(record.map(|record| FollowedMessage {
         excerpt: excerpt(&record).filter(|_| role >= UserRole::Publish),
@@ -107,7 +107,7 @@ pub(super) async fn read(
     }))
 }
 
-fn excerpt(record: &RecordLine) -> Option<String> {
+fn excerpt(record: &RecordDetails) -> Option<String> {
     let text = record.text.trim();
     let start: String = text
         .chars()

@@ -137,7 +137,7 @@ impl StartupRepair<'_> {
             // Do not report the first few failed attempts, because connecting takes a moment.
             if pause > 8 * FIRST_RETRY_PAUSE {
                 self.repairs.report_unrepaired(&format!(
-                    "{text}; waiting for a copy from another node. Start the other nodes. If they run an older version, {REBUILD_ADVICE}. \
+                    "{text}; waiting for a copy from another node. Start the other nodes. \
                      If all report this damage, restore a backup"
                 ));
             }

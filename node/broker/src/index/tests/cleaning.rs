@@ -6,7 +6,7 @@ use parking_lot::RwLock;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use wiber_protocol::{
     record::{Delay, Extras},
-    topic_op::{Discard, Setting, TopicOp},
+    topic_op::{Discard, Setting, TopicAction},
     upkeep::{ClusterLimits, Copied, HISTORY_FORMAT, Upkeep},
 };
 use wiber_state::{DELETED_TOPIC_TTL_MS, LogUsage, UsageSurvey};
@@ -77,7 +77,7 @@ impl CleaningFixture {
             .then(|| self.rng.random_range(1..=most))
     }
 
-    fn random_topic_op(&mut self) -> TopicOp {
+    fn random_topic_op(&mut self) -> TopicAction {
         let setting = match self.rng.random_range(0..5) {
             0 => Setting::MaxAgeMs(self.maybe_random_number(2, 3_000)),
             1 => Setting::MaxBytes(self.maybe_random_number(2, 900)),
@@ -89,16 +89,16 @@ impl CleaningFixture {
             ),
         };
         match self.rng.random_range(0..10) {
-            0 | 1 => TopicOp::Delete,
-            2..=4 => TopicOp::Create {
+            0 | 1 => TopicAction::Delete,
+            2..=4 => TopicAction::Create {
                 settings: [setting].into_iter().collect(),
                 from_one: true,
             },
-            5 => TopicOp::Purge {
+            5 => TopicAction::Purge {
                 before: self.maybe_random_number(2, 60),
                 key: self.maybe_random_number(2, 4).map(|key| key.to_string()),
             },
-            _ => TopicOp::Set(vec![setting]),
+            _ => TopicAction::set(vec![setting]),
         }
     }
 
@@ -110,7 +110,7 @@ impl CleaningFixture {
             streams::random_extras(&mut self.rng, &self.model.state, topic)
         } else if self.rng.random_ratio(1, 8) {
             Extras {
-                topic_op: Some(self.random_topic_op().into()),
+                topic_op: Some(self.random_topic_op()),
                 ..Extras::default()
             }
         } else {

@@ -226,8 +226,8 @@ impl StreamConfig {
                 max_records: positive_limit(self.max_msgs),
                 discard: self.discard,
                 keep_per_key: positive_limit(self.max_msgs_per_subject),
-                deny_delete: false,
                 description: description.to_owned(),
+                ..TopicSettings::default()
             },
             first_offset: self.first_seq,
             replaces,

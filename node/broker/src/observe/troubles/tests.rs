@@ -3,12 +3,12 @@ use std::time::Duration;
 use super::*;
 use crate::observe::problems::HIGH_LAG;
 
-fn sample(group: &str, change: impl FnOnce(&mut GroupLine)) -> Sample {
-    let mut line = GroupLine {
+fn sample(group: &str, change: impl FnOnce(&mut GroupDetails)) -> Sample {
+    let mut line = GroupDetails {
         group: group.to_owned(),
         next_offset: 1,
         members: Some(1),
-        ..GroupLine::default()
+        ..GroupDetails::default()
     };
     change(&mut line);
     Sample {

@@ -8,11 +8,10 @@ use std::time::Duration;
 use tokio::{sync::OwnedSemaphorePermit, time::timeout};
 use wiber_protocol::{
     chat::{
-        calls::{Call, Declined, NewMessage, Position},
+        calls::{Action, Amendment, Declined, NewMessage, Position, Request, Stored},
         conversation::side_of,
         message::{Envelope, Event, EventKind, MAX_KEYS_OF_MESSAGE, MAX_KEYS_OF_PERSON, Reacted},
-        op::{AmendmentCheck, HEADER_SENDER},
-        requests::{Action, Amendment, Request, Stored},
+        op::{AmendmentCheck, ChatOp, HEADER_SENDER},
         rooms::Access,
     },
     jobs::Whereabouts,
@@ -107,7 +106,7 @@ impl Calls {
                     Err(error) => return Err(error),
                 };
                 let mut message = self.checked_message(&draft.message, &draft.headers).await?;
-                message.amendment = Some(check);
+                message.chat_op = Some(Box::new(ChatOp::Amend(*check)));
                 // After any refusal, the next check finds its cause, or an earlier copy.
                 if let Submitted::Stored(stored) = self.submit(message).await? {
                     return Ok(stored);
@@ -123,7 +122,7 @@ impl Calls {
     /// Answers a record that repeats a stored one, and denies any other.
     pub(super) async fn recognise(&self, request: Request, cost: &mut u64) -> Result<Stored, CallError> {
         let Draft { message, headers } = match request {
-            Request::Call(Call::Send(message)) => Draft {
+            Request::Send(message) => Draft {
                 headers: headers_of(&message),
                 message,
             },

@@ -5,10 +5,9 @@
 
 use wiber_protocol::{
     chat::{
-        calls::Declined,
+        calls::{Declined, Deletion},
         message::{Envelope, Event, EventKind},
-        op::{ChatOp, ChatOutcome, HEADER_QUIET, NOTICE_ID_HEX_DIGITS, NOTICE_ID_PREFIX},
-        requests::Deletion,
+        op::{ChatOp, ChatOutcome, HEADER_QUIET, NOTICE_ID_HEX_DIGITS, NOTICE_ID_PREFIX, Notice},
         rooms::Access,
         update::ChatRole,
     },
@@ -46,7 +45,14 @@ impl Calls {
             .headers(),
             binary_safe: true,
             body: format!(r#"{{"deleted":{target}}}"#).into(),
-            ..stamper.chat_op(&message.record.topic, ChatOp::Delete { target, created })
+            ..stamper.chat_op(
+                &message.record.topic,
+                ChatOp::Delete(Notice {
+                    target,
+                    created,
+                    erasure: None,
+                }),
+            )
         }
     }
 

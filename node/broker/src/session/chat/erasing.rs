@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use wiber_protocol::{
     chat::{
         message::{Envelope, Event, EventKind, Reacted},
-        op::{AmendmentCheck, ChatChange, ChatOutcome, Erasure, HEADER_ERASED},
+        op::{AmendmentCheck, ChatChange, ChatOp, ChatOutcome, Erasure, HEADER_ERASED},
         rooms::Erased,
     },
     record::Record,
@@ -259,7 +259,7 @@ impl Calls {
                 reactions_end: None,
                 notice_target: found.messages.last().map(|newest| newest.offset),
             };
-            record.extras.get_or_insert_default().amendment = Some(Box::new(check));
+            record.extras.get_or_insert_default().chat_op = Some(Box::new(ChatOp::Amend(check)));
             record
         });
         Ok(records.collect())
@@ -276,10 +276,10 @@ impl Calls {
             let count = found.earlier.len() + 1;
             notice.headers.push((HEADER_ERASED.to_owned(), count.to_string()));
             notice.body = format!(r#"{{"deleted":{target},"erased":{count}}}"#).into();
-            notice.extras.get_or_insert_default().erasure = Some(Box::new(Erasure {
+            notice.extras.get_or_insert_default().set_erasure(Erasure {
                 earlier: found.earlier.iter().copied().collect(),
                 author: Rooms::author_hash(person),
-            }));
+            });
             notice
         });
         notices.collect()

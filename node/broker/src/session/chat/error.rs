@@ -1,7 +1,7 @@
 //! Why a call has failed.
 
 use wiber_protocol::{
-    chat::{calls::Declined, requests::Cause},
+    chat::calls::{Cause, Declined},
     line::LineError,
     rpc::PublishOutcome,
     upkeep::ClusterLimits,

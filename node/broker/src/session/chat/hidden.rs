@@ -5,7 +5,7 @@
 use wiber_protocol::{
     record::{Extras, Record},
     rpc::PublishOutcome,
-    settings::TopicPolicy,
+    settings::TopicSettings,
     topic_op::{Discard, TopicAction},
 };
 use wiber_state::{
@@ -74,7 +74,7 @@ impl HiddenTopic {
     /// Returns the change that creates or updates the topic with its limit of keys. Returns `None` if the topic already has
     /// the right settings.
     fn key_limit_change(&self, state: &State) -> Option<TopicAction> {
-        let mut settings = TopicPolicy::DEFAULT;
+        let mut settings = TopicSettings::DEFAULT;
         (settings.keep_per_key, settings.discard) = (Some(1), self.discard);
         settings.max_records = Some(
             state

@@ -4,10 +4,10 @@ use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
 use wiber_protocol::{
     chat::{
+        calls::Action,
         import::{Content, Imported, ImportedRecord, MAX_FILLERS, Step, StepKind},
         message::{Envelope, Event, EventKind, id_prefix},
-        op::{ChatChange, ChatOutcome, HEADER_QUIET, HEADER_SENDER},
-        requests::Action,
+        op::{ChatChange, ChatOp, ChatOutcome, HEADER_QUIET, HEADER_SENDER},
         update::{ChatRole, ChatUpdate, ImportOp},
     },
     line::check_id,
@@ -237,7 +237,7 @@ impl Import<'_> {
     fn add_op(&mut self, channel: &str, op: ImportOp) {
         let stamper = self.calls.session.broker.stamper();
         self.records
-            .push(stamper.chat_update(channel, ChatUpdate::Import(op)));
+            .push(stamper.chat_op(channel, ChatOp::Update(ChatUpdate::Import(op))));
     }
 
     /// Adds a record with the chat's next offset.

@@ -1,10 +1,9 @@
 //! Changes and reads the data of rooms, and the settings of people.
 
 use wiber_protocol::chat::{
-    calls::Declined,
+    calls::{Declined, Setting},
     conversation::side_of,
     labels::{Json, PersonalRows},
-    requests::Setting,
     rooms::{MAX_PAGE, Right},
     update::ChatUpdate,
 };

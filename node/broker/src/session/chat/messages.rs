@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use wiber_protocol::chat::{
-    calls::{Declined, PAGE_BYTES, PAGE_MESSAGES},
+    calls::{Declined, MessagesQuery, PAGE_BYTES, PAGE_MESSAGES, Window},
     message::{Envelope, Message, MessagePage, Reaction},
-    requests::{MessagesQuery, Window},
     rooms::{Access, Right},
 };
 use wiber_state::{Committed, Start};

@@ -12,7 +12,6 @@ use wiber_protocol::chat::{
     calls::Changes,
     conversation::{MAX_AT_ONCE, people_of},
     people::{NewsPosition, REMOVALS_TOPIC},
-    requests::LabelledChanges,
     rooms::RoomChange,
 };
 use wiber_state::mutant::{self, Mutant};
@@ -38,7 +37,7 @@ impl Session {
         &self,
         after: Option<NewsPosition>,
         with_rows: bool,
-    ) -> Result<LabelledChanges, ReadError> {
+    ) -> Result<Changes, ReadError> {
         let mut changes = self.changes(after).await?;
         let replica = self.broker.serving_replica().map_err(AccessError::from)?;
         {
@@ -56,7 +55,7 @@ impl Session {
         Ok(changes)
     }
 
-    async fn changes(&self, after: Option<NewsPosition>) -> Result<LabelledChanges, ReadError> {
+    async fn changes(&self, after: Option<NewsPosition>) -> Result<Changes, ReadError> {
         self.rights.check_follow(">")?;
         let Some(after) = after else {
             let replica = self.strong_replica().await?;
@@ -68,8 +67,7 @@ impl Session {
             return Ok(Changes {
                 next,
                 ..Changes::default()
-            }
-            .into());
+            });
         };
         let replica = self.confirmed_replica().await?;
         let mut changes = replica.watermarks.conversations.changed.subscribe();
@@ -88,8 +86,7 @@ impl Session {
 }
 
 /// Describes the conversations and the rooms that have changed.
-async fn add_rows(replica: &Replica, page: &mut LabelledChanges) -> Result<(), FetchError> {
-    let changes = &mut page.changes;
+async fn add_rows(replica: &Replica, changes: &mut Changes) -> Result<(), FetchError> {
     let (of_conversations, of_rooms): (Vec<_>, Vec<_>) = changes
         .news
         .iter()
@@ -97,7 +94,7 @@ async fn add_rows(replica: &Replica, page: &mut LabelledChanges) -> Result<(), F
         .partition(|news| people_of(&news.channel).is_some());
     let conversations = of_conversations.iter().map(|news| news.channel.as_str().into());
     let blocks = (changes.events.iter()).filter(|event| matches!(event.change, RoomChange::Block { .. }));
-    let (labelled_conversations, labelled_rooms): (Vec<_>, Vec<_>) = page
+    let (labelled_conversations, labelled_rooms): (Vec<_>, Vec<_>) = changes
         .labels
         .events
         .iter()
@@ -159,7 +156,7 @@ async fn add_rows(replica: &Replica, page: &mut LabelledChanges) -> Result<(), F
         }
     }
     labels.sort_unstable_by(|one, other| one.topic.cmp(&other.topic));
-    page.labels.chats = labels;
+    changes.labels.chats = labels;
     let mut lines = match last_lines(replica, &wanted, &mut 0).await {
         Ok(lines) => lines.into_iter().map(Some).collect(),
         // Load each line separately, so that an unreadable message removes only its own row from the news.
@@ -179,7 +176,7 @@ async fn add_rows(replica: &Replica, page: &mut LabelledChanges) -> Result<(), F
     Ok(())
 }
 
-async fn page(replica: &Replica, after: NewsPosition) -> Result<LabelledChanges, FetchError> {
+async fn page(replica: &Replica, after: NewsPosition) -> Result<Changes, FetchError> {
     let after_index = after
         .log_index
         .saturating_sub(mutant::is_broken(Mutant::NewsRepeated).into());

@@ -6,13 +6,12 @@ use wiber_protocol::{
     chat::{
         calls::{
             Caller, Declined, HistoryPage, ListPage, Listable, MAX_UNREAD_TOTAL, Opened, PAGE_BYTES,
-            PAGE_MESSAGES, Position, Start, StoredMessage,
+            PAGE_MESSAGES, Position, Start, StoredMessage, UnreadQuery,
         },
         conversation::{HEADER_SENDER, MAX_CONVERSATIONS},
         list_lines::ConversationQuery,
         message::Event,
         op::HEADER_QUIET,
-        requests::UnreadQuery,
         rooms::Right,
     },
     job_op::HEADER_CONTENT_TYPE,

@@ -12,10 +12,9 @@ use std::{
 use tokio::time::timeout;
 use wiber_protocol::{
     chat::{
-        calls::{Declined, NewMessage, Position},
+        calls::{Declined, NewMessage, Position, Stored},
         message::{Event, EventKind},
         op::Seen,
-        requests::Stored,
         rooms::Access,
     },
     jobs::Whereabouts,

@@ -3,10 +3,9 @@
 use serde::Serialize;
 use wiber_protocol::{
     chat::{
-        calls::Declined,
+        calls::{Declined, Report, Reported},
         data::Data,
         message::{Envelope, Event},
-        requests::{Report, Reported},
         rooms::Right,
     },
     job::JobOptions,

@@ -119,7 +119,11 @@ impl Calls {
         is_moot: impl Fn(&State) -> bool,
     ) -> Result<bool, CallError> {
         let replica = self.replica()?;
-        let record = self.session.broker.stamper().chat_update(topic, update);
+        let record = self
+            .session
+            .broker
+            .stamper()
+            .chat_op(topic, ChatOp::Update(update));
         self.commit_unless_moot(&replica, record, is_moot).await
     }
 

@@ -2,14 +2,12 @@
 
 use wiber_protocol::{
     chat::{
-        calls::{Declined, NewMessage},
+        calls::{Declined, NewMessage, Stored},
         conversation::{people_of, side_of},
         op::{ChatOp, ChatOutcome, HEADER_QUIET, HEADER_SENDER},
-        requests::Stored,
         rooms::{Access, Right},
     },
     jobs::Whereabouts,
-    line::{PublishCommand, PublishOptions},
     rpc::PublishOutcome,
 };
 
@@ -89,17 +87,10 @@ impl Calls {
         new: &NewMessage,
         headers: &[(String, String)],
     ) -> Result<Message, CallError> {
-        let command = PublishCommand {
-            topic: &new.topic,
-            body_bytes: new.body.len() as u64,
-            id: Some(&new.id),
-            headers: headers.to_vec(),
-            expect: None,
-            options: PublishOptions::default(),
-        };
-        let mut message = self.session.writer().check_chat_message(command).await?;
-        message.set_body(new.body.clone());
-        Ok(message)
+        let writer = self.session.writer();
+        Ok(writer
+            .check_chat_message(&new.topic, &new.id, headers.to_vec(), new.body.clone())
+            .await?)
     }
 
     pub(super) async fn submit(&self, message: Message) -> Result<Submitted, CallError> {

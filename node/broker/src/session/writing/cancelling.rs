@@ -93,17 +93,16 @@ impl Session {
 }
 
 impl Writer {
-    /// Prepares `change`, which cancels the delayed message `id`. With `only_own`, cancelling another user's job is
+    /// Prepares `change`, which cancels the delayed message `id`. With `--own`, cancelling another user's job is
     /// refused, even if this user has the right to manage the queue.
     pub async fn prepare_cancel<'a>(
         &self,
         change: &'a TopicCommand<'a>,
         id: &'a str,
-        only_own: bool,
     ) -> CancelPermission<'a> {
         let (session, topic) = (&self.session, change.topic);
         let for_others = match session.rights.check_name(TopicRight::Manage, topic) {
-            Ok(()) if only_own => Err(Forbidden::JobOfOther),
+            Ok(()) if change.is_flagged => Err(Forbidden::JobOfOther),
             checked => checked,
         };
         let reads = match session.authorize(SubjectUse::publish(topic, Some(">"))).await {

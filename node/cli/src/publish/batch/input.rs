@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, io::Read};
 use anyhow::{Context as _, bail, ensure};
 use serde::Deserialize;
 use serde_json::{Deserializer, Value};
-use wiber_client::{Delay, Publish, PublishOptions, RecordLine};
+use wiber_client::{Delay, Publish, PublishOptions, RecordDetails};
 
 use crate::{
     publish::plain_text::{self, PlainText},
@@ -88,7 +88,7 @@ pub(super) fn read(source: impl Read, batch_id: &str) -> anyhow::Result<Batch> {
         bytes.len() as u64 <= MAX_INPUT_BYTES,
         "a batch has at most 2 MiB of messages, unless limits.max_message is raised; split the input, or use `wiber import`"
     );
-    let text = String::from_utf8(PlainText::for_json().convert(&bytes, true)?)
+    let text = String::from_utf8(PlainText::for_json().convert(&bytes, true))
         .context("save the messages as UTF-8")?;
     let lines: Vec<&str> = text
         .lines()
@@ -153,10 +153,10 @@ impl Batch {
             )),
             _ => bail!("give only one of `delay`, `delay_ms` and `at`"),
         };
-        let content = RecordLine {
+        let content = RecordDetails {
             text: fields.text.unwrap_or_default(),
             data: fields.data,
-            ..RecordLine::default()
+            ..RecordDetails::default()
         };
         let body = content.body().ok().context("`data` is not base64")?;
         let id = fields.id.unwrap_or(default_id);

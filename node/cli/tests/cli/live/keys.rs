@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use wiber_client::{
-    Client, Detailed, Publish, Read, ReadFrom, Refusal, Setting, Subscribe, TopicChange, TopicOp,
+    Client, Detailed, Publish, Read, ReadFrom, Refusal, Setting, Subscribe, TopicAction, TopicChange,
     TopicSettings,
 };
 
@@ -114,7 +114,7 @@ async fn a_subscription_follows_a_topic_that_begins_at_one_again() {
     };
     assert_eq!(with_timeout(next_offset()).await, 3);
     client.delete_topic("t").await.unwrap();
-    let op = TopicOp::Create {
+    let op = TopicAction::Create {
         settings: TopicSettings::default(),
         from_one: true,
     };

@@ -13,7 +13,7 @@ fn a_file_gives_the_same_messages_however_it_was_saved() {
         text.into(),
         text.replace('\n', "\r").into(),
         windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        windows.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         windows.into_bytes(),
     ];
     for (at, bytes) in files.iter().enumerate() {
@@ -93,33 +93,21 @@ fn options_come_before_variables_and_variables_before_the_current_folder() {
 fn a_doubtful_guess_about_a_file_is_reported() {
     let cluster = Cluster::start(1);
     let late_line_feed = format!("a\r{}\n", "b".repeat(70_000));
-    for (bytes, expected) in [
-        (&b"\xe4b\0c\0\nab\0c\0\n"[..], "read as UTF-16"),
-        (late_line_feed.as_bytes(), "both CR and LF"),
-    ] {
-        let (_, _, warning) = cluster.publish_lines(&["t", "--file", "-"], bytes);
-        assert!(warning.contains(expected), "{warning}");
-    }
+    let (_, _, warning) = cluster.publish_lines(&["t", "--file", "-"], late_line_feed.as_bytes());
+    assert!(warning.contains("both CR and LF"), "{warning}");
 }
 
 #[test]
-fn items_with_nul_between_them_are_not_read_as_utf_16() {
+fn a_line_with_nul_bytes_is_refused() {
     let cluster = Cluster::start(1);
-    for items in ["a\0b\0c\0", "\0a\0b", "a\0b\0c", "foo\0bar\0\nfoo\0bar\0\n"] {
-        let (code, _, error) = cluster.publish_lines(&["t"], items.as_bytes());
+    let without_mark: Vec<u8> = "b c".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [&b"one\0two\0"[..], &without_mark] {
+        let (code, _, error) = cluster.publish_lines(&["t"], bytes);
+        assert_eq!(code, Some(1));
         assert!(
-            code == Some(1) && error.contains(r"tr '\0' '\n'"),
-            "{items:?}: {error}"
+            error.contains(r"tr '\0' '\n'") && error.contains("iconv"),
+            "{error}"
         );
     }
-    let (code, _, warning) = cluster.publish_lines(&["t"], b"one\0two\0");
-    assert!(
-        code == Some(0) && warning.contains("line 1 is one message"),
-        "{warning}"
-    );
-    for text in ["a\r\n", "b c", "привет мир\n", "\u{feff}123"] {
-        let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(cluster.publish_lines(&["t"], &bytes).2, "");
-    }
-    assert_eq!(cluster.ok("history t -f %s|"), "one\0two\0|a|b c|привет мир|123|");
+    assert_eq!(cluster.ok("history t -f %s|"), "");
 }

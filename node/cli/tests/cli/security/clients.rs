@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use wiber_client::{Client, ConnectError, Connector, GroupOptions, Publish, PublishError, RecordLine};
+use wiber_client::{Client, ConnectError, Connector, GroupOptions, Publish, PublishError, RecordDetails};
 use wiber_testkit::PortBlock;
 
 use super::TRUST_LOOPBACK;
@@ -69,7 +69,7 @@ async fn the_library_sends_large_requests_and_does_not_retry_a_denial() {
     let as_user = |user| connect(cluster.anonymous_connector().login(cluster.credentials(user)));
     let (shop, admin) = (as_user("shop").await.unwrap(), as_user("admin").await.unwrap());
     let options = GroupOptions::new().start(wiber_client::SubscribeStart::Beginning);
-    let echo = async |request: RecordLine| Some(request.text);
+    let echo = async |request: RecordDetails| Some(request.text);
     tokio::spawn(async move { admin.serve("orders.eu", "echo", options, echo).await });
     let reply = shop
         .request("orders.eu", "x".repeat(1 << 20), TIMEOUT)

@@ -171,7 +171,7 @@ impl AwaitedResult {
             .limit(MAX_SEARCHED_RESULTS);
         let mut backoff = self.client.inner.backoff();
         let mut page = loop {
-            match Box::pin(self.client.read_page_detailed(&read)).await {
+            match Box::pin(self.client.read_page(&read)).await {
                 Ok(page) => break page,
                 Err(ReadError::Rejected(reason)) => return Err(ResultError::rejected(&reason)),
                 Err(error) => self.set_job_description(error.to_string()),

@@ -282,7 +282,7 @@ fn restore_text(mut job: RecordDetails) -> RecordDetails {
         && let Ok(body) = job.body()
         && let Ok(text) = String::from_utf8(body)
     {
-        job.line.text = text;
+        job.text = text;
     }
     job
 }

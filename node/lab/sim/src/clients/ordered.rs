@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use wiber_protocol::{
-    line::{Ended, RecordLine, Reply},
+    line::{Ended, RecordDetails, Reply},
     pattern::Pattern,
 };
 
@@ -37,7 +37,7 @@ pub(super) struct OrderChecker {
 /// The key for sorting records by time of origin: cluster time in microseconds, then Lamport time, then node name.
 type SortKey = (i64, u64, String);
 
-fn sort_key(record: &RecordLine) -> SortKey {
+fn sort_key(record: &RecordDetails) -> SortKey {
     (record.corrected_us, record.logical_time, record.node.clone())
 }
 
@@ -115,7 +115,7 @@ impl OrderedSubscriber {
                 }
                 _ => {}
             }
-            let Ok(record) = RecordLine::parse(&line) else {
+            let Ok(record) = RecordDetails::parse(&line) else {
                 world.fail(format!("{} delivered to {command}: {line}", wire.node));
                 return None;
             };
@@ -135,7 +135,7 @@ impl OrderChecker {
     }
 
     /// Checks a received record. Returns `None` if the check failed.
-    pub(super) fn check_record(&mut self, node: &str, mut record: RecordLine) -> Option<()> {
+    pub(super) fn check_record(&mut self, node: &str, mut record: RecordDetails) -> Option<()> {
         let world = self.clients.cluster.world.clone();
         let is_late = std::mem::take(&mut record.late);
         let logical_time = record.logical_time;
@@ -164,7 +164,7 @@ impl OrderChecker {
             // Every matching record that was committed before `record` and has a smaller sort key must have arrived
             // already. Otherwise, fail the simulation.
             let range = (self.after, logical_time);
-            let is_missing = |known: &RecordLine| {
+            let is_missing = |known: &RecordDetails| {
                 !self.shown.contains(&known.logical_time) && sort_key(known) < sort_key(&record)
             };
             let (missing, is_known) = oracle.first_matching(&self.pattern, range, is_missing);
@@ -179,7 +179,7 @@ impl OrderChecker {
             }
         }
         let highest = self.shown.last().copied().unwrap_or(0);
-        let not_shown = |known: &RecordLine| !self.shown.contains(&known.logical_time);
+        let not_shown = |known: &RecordDetails| !self.shown.contains(&known.logical_time);
         let (first_open, is_known) = oracle.first_matching(&self.pattern, (self.after, highest), not_shown);
         match first_open {
             Some(open) => self.after = open.logical_time - 1,

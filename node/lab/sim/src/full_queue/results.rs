@@ -48,7 +48,7 @@ impl Scenario<'_> {
                     .map(|of| of.state().topics.log_start_offset(&topic))
                     .fold(next, u64::max);
                 self.client
-                    .read_page_detailed(&Read::new(&topic, ReadFrom::Offset(first)))
+                    .read_page(&Read::new(&topic, ReadFrom::Offset(first)))
                     .await
             })
             .await?;

@@ -7,8 +7,7 @@ use tokio::time::{Instant, sleep};
 use wiber_client::{Client, DirectMessage, Refusal};
 use wiber_protocol::{
     chat::{
-        calls::{Call, Caller, Reply},
-        requests::{MessagesQuery, Request, Response},
+        calls::{Caller, MessagesQuery, Request, Response},
         rooms::Right,
     },
     config::NetworkKind::Wan,
@@ -131,7 +130,7 @@ fn deleted_messages_between_those_of_a_page_add_nothing_to_its_cost() {
         let request = Request::Messages(MessagesQuery::new("dm:ada:bob"));
         let until = Instant::now() + Duration::from_secs(5);
         let mut cost = 0;
-        let page = client.request_chat(request, until, &mut cost, Response::messages);
+        let page = client.call(request, until, &mut cost, Response::messages);
         assert_eq!(page.await.expect("a healthy cluster").messages.len(), 1);
         assert!(cost < 8, "{cost}");
     });
@@ -295,7 +294,7 @@ fn a_read_marker_shares_the_commit_of_the_next_message() {
 fn five_hundred_subscriptions_open_within_two_round_trips() {
     assert_cost(2, 0, async |client| {
         let open = async |number| {
-            let call = Call::Open {
+            let call = Request::Open {
                 topic: format!("dm:ada:u{number}"),
                 caller: Caller {
                     person: "ada".to_owned(),
@@ -306,7 +305,7 @@ fn five_hundred_subscriptions_open_within_two_round_trips() {
             };
             let until = Instant::now() + Duration::from_secs(5);
             client
-                .call(call, until, &mut 0, Reply::opened)
+                .call(call, until, &mut 0, Response::opened)
                 .await
                 .expect("a healthy cluster");
         };

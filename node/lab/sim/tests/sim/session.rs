@@ -12,8 +12,7 @@ use wiber_broker::{
     rights::{Rights, User},
 };
 use wiber_protocol::chat::{
-    calls::{Call, Caller, Listable, NewMessage, Position, Reply, Start},
-    requests::Response,
+    calls::{Caller, Listable, NewMessage, Position, Request, Response, Start},
     rooms::Right,
 };
 use wiber_sim::{clients::Wire, run::with_healthy_cluster};
@@ -84,14 +83,14 @@ fn a_user_lists_and_marks_only_the_conversations_that_it_may_read() {
 }
 
 /// Returns each kind of call about a conversation but `List`, which leaves conversations out and refuses nobody.
-fn calls_of_ada() -> [Call; 6] {
+fn calls_of_ada() -> [Request; 6] {
     let (topic, person) = (|| "dm:ada:bob".to_owned(), || "ada".to_owned());
     let caller = || Caller {
         person: person(),
         is_granted: true,
     };
     [
-        Call::Send(NewMessage {
+        Request::Send(NewMessage {
             topic: topic(),
             person: person(),
             id: "a".into(),
@@ -99,26 +98,26 @@ fn calls_of_ada() -> [Call; 6] {
             seen: Some(Position::default()),
             ..NewMessage::default()
         }),
-        Call::Read {
+        Request::Read {
             topic: topic(),
             person: person(),
             position: Position::default(),
         },
-        Call::Open {
+        Request::Open {
             topic: topic(),
             caller: caller(),
             right: Right::Subscribe,
             saved: None,
         },
-        Call::History {
+        Request::History {
             topic: topic(),
             caller: caller(),
             start: Start::Newest,
             epoch: String::new(),
             limit: 1,
         },
-        Call::Removal(person()),
-        Call::News {
+        Request::Removal(person()),
+        Request::News {
             after: None,
             with_rows: true,
         },
@@ -143,14 +142,14 @@ fn a_login_without_the_right_is_refused_each_kind_of_call() {
                     subscribe == ">",
                 );
                 for call in calls_of_ada() {
-                    let is_allowed = may_read && (publish == ">" || !matches!(call, Call::Send(_)));
+                    let is_allowed = may_read && (publish == ">" || !matches!(call, Request::Send(_)));
                     let error = calls.serve(call.clone().into(), &mut 0).await.err();
                     let is_forbidden = error
                         .as_ref()
                         .map(|error| format!("{error:?}").contains("Forbidden"));
                     assert_eq!(is_forbidden, (!is_allowed).then_some(true), "{call:?}: {error:?}");
                 }
-                let list = Call::List {
+                let list = Request::List {
                     person: "bob".into(),
                     after: None,
                     limit: 9,
@@ -159,7 +158,7 @@ fn a_login_without_the_right_is_refused_each_kind_of_call() {
                         ..Listable::default()
                     },
                 };
-                let Ok(Response::Reply(Reply::List(page))) = calls.serve(list.into(), &mut 0).await else {
+                let Ok(Response::List(page)) = calls.serve(list, &mut 0).await else {
                     panic!("no list");
                 };
                 assert_eq!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use wiber_client::{Amendment, Client, DirectMessage};
-use wiber_protocol::chat::requests::{MessagesQuery, Request, Response};
+use wiber_protocol::chat::calls::{MessagesQuery, Request, Response};
 use wiber_sim::{clients::Clients, cluster::Cluster, run::with_healthy_cluster};
 
 const TALK: &str = "dm:ada:bob";
@@ -39,7 +39,7 @@ fn reactions_that_were_taken_back_add_nothing_to_the_cost_of_a_page() {
             let request = Request::Messages(MessagesQuery::new(TALK));
             let until = Instant::now() + Duration::from_secs(5);
             let mut cost = 0;
-            let page = client.request_chat(request, until, &mut cost, Response::messages);
+            let page = client.call(request, until, &mut cost, Response::messages);
             let page = page.await.expect("a healthy cluster");
             let keys: Vec<_> = page.messages[0].reactions.iter().map(|of| &*of.key).collect();
             assert_eq!(keys, ["700"]);

@@ -12,7 +12,7 @@ use anyhow::{Context as _, anyhow, bail};
 use wiber_cli::bench::{Ack, Latencies, Observer as _};
 use wiber_protocol::{
     config::NodeSpec,
-    line::{RecordLine, Reply},
+    line::{RecordDetails, Reply},
 };
 
 use super::{Bench, Figure, Row, admin};
@@ -118,7 +118,7 @@ fn read(node: &NodeSpec, published: Vec<(String, Stamp)>) -> anyhow::Result<Vec<
     let mut records = HashMap::new();
     let command = format!("READ {TOPIC} --from 1 --limit {} --local\n", published.len());
     Conn::open(node)?.ask(&command, |line| {
-        let record = RecordLine::parse(std::str::from_utf8(line)?)?;
+        let record = RecordDetails::parse(std::str::from_utf8(line)?)?;
         records.insert(record.id.clone(), record);
         Ok(())
     })?;

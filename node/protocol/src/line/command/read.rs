@@ -14,6 +14,7 @@ use crate::line::{
 
 const KEY_WITH_SINCE: LineError =
     LineError::Usage("--key cannot be combined with --since; use --last or --from");
+const BAD_BEFORE: LineError = LineError::Usage("--before <offset> goes with --last, and not with keys");
 const BAD_TABLE_START: LineError =
     LineError::Usage("--table cannot be combined with --last or --since; use --from and --limit");
 
@@ -61,6 +62,8 @@ pub struct ReadCommand<'a> {
     pub consistency: Consistency,
     /// Whether the reply lines are plain JSON documents, without a verb such as `RECORD`.
     pub json: bool,
+    /// With [`ReadStart::Last`], returns only records below this offset.
+    pub before: Option<u64>,
 }
 
 impl ReadSelect {
@@ -87,6 +90,7 @@ impl<'a> ReadCommand<'a> {
             max_bytes: MAX_READ_BYTES,
             consistency: Consistency::Strong,
             json: false,
+            before: None,
         }
     }
 
@@ -94,6 +98,7 @@ impl<'a> ReadCommand<'a> {
         let (topic, mut rest) = take_topic(rest, USAGE_READ)?;
         let (mut last, mut start, mut limit, mut bytes) = (None, None, None, None);
         let (mut consistency, mut json, mut key, mut table) = (None, None, None, None);
+        let mut before = None;
         loop {
             let (option, after) = next_word(rest);
             rest = match option {
@@ -112,6 +117,7 @@ impl<'a> ReadCommand<'a> {
                 }
                 "--key" => take_key(after, &mut key, USAGE_READ)?,
                 "--table" => set_option_once(&mut table, (), USAGE_READ).map(|()| after)?,
+                "--before" => take_number(after, &mut before, USAGE_READ)?,
                 "--limit" => take_number(after, &mut limit, USAGE_READ)?,
                 "--bytes" => take_number(after, &mut bytes, USAGE_READ)?,
                 "--strong" => {
@@ -145,6 +151,8 @@ impl<'a> ReadCommand<'a> {
             (None, None, Some(start)) => (ReadSelect::All, start),
         };
         select.check(start)?;
+        let pages_back = select == ReadSelect::All && matches!(start, ReadStart::Last(_));
+        ensure(before.is_none() || pages_back, BAD_BEFORE)?;
         let max_bytes = bytes.map_or(MAX_READ_BYTES, |bytes| {
             usize::try_from(bytes).unwrap_or(usize::MAX).min(MAX_READ_BYTES)
         });
@@ -156,6 +164,7 @@ impl<'a> ReadCommand<'a> {
             max_bytes,
             consistency: consistency.unwrap_or(Consistency::Strong),
             json: json.unwrap_or(false),
+            before: before.map(|offset| offset.max(1)),
         })
     }
 
@@ -183,6 +192,10 @@ impl<'a> ReadCommand<'a> {
         push_words(out, &["", self.consistency.as_option()]);
         if self.json {
             push_words(out, &["", "--json"]);
+        }
+        // The previous release takes this option only as the last.
+        if let Some(offset) = self.before {
+            push_option(out, "before", offset);
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use super::words::{parse_millis, parse_number, percent_decode, push_option};
 use crate::{
     line::{error::LineError, headers::push_encoded_option},
     settings::{
-        Field, GroupChanges, GroupPolicy, Kind, OnExhausted, Order, TopicPolicy, Unit, Value, Values,
+        Field, GroupChanges, GroupPolicy, Kind, OnExhausted, Order, TopicSettings, Unit, Value, Values,
     },
     topic_op::Setting,
 };
@@ -30,7 +30,7 @@ pub(super) static GROUP_USAGE: LazyLock<String> = LazyLock::new(|| {
 
 pub(super) static TOPIC_USAGE: LazyLock<String> = LazyLock::new(|| {
     let option = |field: &Field| format!("--{} <{}>", field.option, value_placeholder(&field.kind));
-    let mut options: Vec<_> = TopicPolicy::FIELDS.iter().map(option).collect();
+    let mut options: Vec<_> = TopicSettings::FIELDS.iter().map(option).collect();
     let last = options.pop().unwrap_or_default();
     format!("the settings are {} and {last}", options.join(", "))
 });

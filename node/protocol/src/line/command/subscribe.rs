@@ -13,7 +13,7 @@ use super::{
     },
 };
 use crate::{
-    line::{MAX_IN_FLIGHT, MAX_ORDER_MS, error::LineError},
+    line::{MAX_IN_FLIGHT, MAX_ORDER_MS, error::LineError, headers::push_encoded_option},
     pattern::Pattern,
     work::{ACK_TIMEOUT_MS, MAX_DELIVERIES},
 };
@@ -77,7 +77,7 @@ pub struct Membership<'a> {
 }
 
 /// A `SUBSCRIBE` command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscribeCommand<'a> {
     /// A topic name, or a pattern that may match several topics.
     pub pattern: &'a str,
@@ -93,6 +93,9 @@ pub struct SubscribeCommand<'a> {
     /// Whether to subscribe even if retention has already deleted some of the requested records. Applies only when
     /// subscribing to a pattern with `SubscribeStart::After`.
     pub kept: bool,
+    pub keys: Option<Keys>,
+    /// Whether to send a `DELETED` line whenever records that match the pattern are deleted before they were read.
+    pub deletions: bool,
 }
 
 impl<'a> SubscribeCommand<'a> {
@@ -105,18 +108,12 @@ impl<'a> SubscribeCommand<'a> {
             order: None,
             table: false,
             kept: false,
+            keys: None,
+            deletions: false,
         }
     }
 
     pub(super) fn parse(rest: &'a str) -> Result<Self, LineError> {
-        match Self::parse_with_keys(rest)? {
-            (command, None, false) => Ok(command),
-            _ => Err(USAGE_SUBSCRIBE),
-        }
-    }
-
-    /// Like [`Self::parse`], but also returns the key filter, and whether the line has `--deletions`.
-    pub(super) fn parse_with_keys(rest: &'a str) -> Result<(Self, Option<Keys>, bool), LineError> {
         let usage = USAGE_SUBSCRIBE;
         let (pattern, mut rest) = take_word(rest, usage)?;
         let (mut start, mut group, mut order, mut deletions) = (None, None, None, None);
@@ -197,15 +194,10 @@ impl<'a> SubscribeCommand<'a> {
             order: order.map(Duration::from_millis),
             table: table.is_some(),
             kept: kept.is_some(),
+            keys,
+            deletions: deletions.is_some(),
         };
-        command.check()?;
-        if let Some(keys) = &keys {
-            keys.check(&command)?;
-        }
-        if deletions.is_some() && Pattern::new(pattern).is_ok_and(|pattern| pattern.is_literal()) {
-            return Err(BAD_DELETIONS);
-        }
-        Ok((command, keys, deletions.is_some()))
+        command.check().map(|()| command)
     }
 
     /// Checks every argument, and refuses arguments that must not be combined.
@@ -221,6 +213,10 @@ impl<'a> SubscribeCommand<'a> {
             && self.group.is_none()
             && self.order.is_none()
             && matches!(self.start, SubscribeStart::New | SubscribeStart::From(_));
+        self.keys.iter().try_for_each(|keys| keys.check(self))?;
+        if self.deletions && is_one_topic {
+            return Err(BAD_DELETIONS);
+        }
         if self.kept && (is_one_topic || !matches!(self.start, SubscribeStart::After(_))) {
             return Err(BAD_KEPT);
         }
@@ -283,6 +279,14 @@ impl<'a> SubscribeCommand<'a> {
             if let Some(count) = member.limit {
                 push_option(out, "limit", count);
             }
+        }
+        match &self.keys {
+            None => {}
+            Some(Keys::One(key)) => push_encoded_option(out, "key", key),
+            Some(Keys::Matching(pattern)) => push_encoded_option(out, "keys", pattern.as_str()),
+        }
+        if self.deletions {
+            push_words(out, &["", "--deletions"]);
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     line::{error::LineError, headers::push_encoded_option},
     pattern::Pattern,
-    settings::{TopicPolicy, Values},
+    settings::{TopicSettings, Values},
     topic_op::TopicAction,
 };
 
@@ -29,6 +29,8 @@ pub struct TopicCommand<'a> {
     /// The id of the change. A retry with the same id changes nothing, and receives the same answer as the first
     /// request.
     pub id: Option<&'a str>,
+    /// Whether a cancellation has `--own`, or a purge has `--jobs`.
+    pub is_flagged: bool,
 }
 
 impl<'a> TopicCommand<'a> {
@@ -39,6 +41,7 @@ impl<'a> TopicCommand<'a> {
         let (action, mut rest) = take_word(rest, usage)?;
         let (mut id, mut from_one, mut before, mut key) = (None, None, None, None);
         let mut settings = Values::default();
+        let mut jobs = None;
         loop {
             let (option, after) = next_word(rest);
             rest = match (action, option) {
@@ -46,11 +49,12 @@ impl<'a> TopicCommand<'a> {
                 (_, "--id") => take_id(after, &mut id, usage)?,
                 ("--purge", "--before") => take_number(after, &mut before, usage)?,
                 ("--purge", "--key") => take_key(after, &mut key, usage)?,
+                ("--purge", "--jobs") => set_option_once(&mut jobs, (), usage).map(|()| after)?,
                 ("--create", "--from-one") => set_option_once(&mut from_one, (), usage).map(|()| after)?,
                 ("--create" | "--set", _) => {
                     let (value, after) = next_word(after);
                     let usage = LineError::Usage(&TOPIC_USAGE);
-                    let mut fields = TopicPolicy::FIELDS.iter();
+                    let mut fields = TopicSettings::FIELDS.iter();
                     let field = fields
                         .find(|field| option.strip_prefix("--") == Some(field.option))
                         .ok_or(usage)?;
@@ -61,9 +65,10 @@ impl<'a> TopicCommand<'a> {
                 _ => return Err(usage),
             };
         }
+        ensure(jobs.is_none() || before.is_none() && key.is_none(), usage)?;
         let op = match action {
             "--create" => TopicAction::Create {
-                settings: TopicPolicy::DEFAULT.with(&settings),
+                settings: TopicSettings::DEFAULT.with(&settings),
                 from_one: from_one.is_some(),
             },
             "--set" => TopicAction::Set(settings),
@@ -71,7 +76,12 @@ impl<'a> TopicCommand<'a> {
             "--delete" => TopicAction::Delete,
             _ => return Err(usage),
         };
-        let command = Self { topic, op, id };
+        let command = Self {
+            topic,
+            op,
+            id,
+            is_flagged: jobs.is_some(),
+        };
         command.check().map(|()| command)
     }
 
@@ -84,20 +94,18 @@ impl<'a> TopicCommand<'a> {
         if let ("--id", after) = next_word(rest) {
             rest = take_id(after, &mut id, USAGE_CANCEL)?;
         }
-        expect_no_more_words(rest, USAGE_CANCEL)?;
+        let (last, after) = next_word(rest);
+        let is_flagged = last == "--own";
+        expect_no_more_words(if is_flagged { after } else { rest }, USAGE_CANCEL)?;
         let op = TopicAction::Cancel {
             id: message_id.to_owned(),
         };
-        Ok(Self { topic, op, id })
-    }
-
-    /// Parses a valid `CANCEL` that ends with `--own`. This is a separate function, because adding a field for the
-    /// option would break the released API.
-    pub fn parse_own_cancel(line: &'a [u8]) -> Option<Self> {
-        let (verb, rest) = next_word(str::from_utf8(line).ok()?.trim_end().strip_suffix(" --own")?);
-        Self::parse_cancel(rest)
-            .ok()
-            .filter(|_| verb.eq_ignore_ascii_case("CANCEL"))
+        Ok(Self {
+            topic,
+            op,
+            id,
+            is_flagged,
+        })
     }
 
     fn check(&self) -> Result<(), LineError> {
@@ -149,6 +157,11 @@ impl<'a> TopicCommand<'a> {
         }
         if let Some(id) = self.id {
             push_option(out, "id", id);
+        }
+        match self.op {
+            TopicAction::Purge { .. } if self.is_flagged => push_words(out, &["", "--jobs"]),
+            TopicAction::Cancel { .. } if self.is_flagged => push_words(out, &["", "--own"]),
+            _ => {}
         }
         Ok(())
     }

@@ -321,16 +321,16 @@ fn a_record_line_is_json_with_six_decimals() {
     });
     let expected = r#"RECORD {"topic":"dm:a:b","id":"m-1","offset":7,"ts":1729459200.123456,"corrected_ts":1.500000,"logical_time":40,"clock_type":"logical","node":"n2","log_index":12,"data":"ImFcCv8=","text":"\"a\\\n�"}"#;
     assert_eq!(line, format!("{expected}\n"));
-    let record = RecordLine::parse(expected).expect("reads back");
+    let record = RecordDetails::parse(expected).expect("reads back");
     assert_eq!(
         (record.ts_us, record.corrected_us),
         (1_729_459_200_123_456, 1_500_000)
     );
     assert_eq!(record.text, "\"a\\\n\u{fffd}");
     assert_eq!(record.body().expect("base64"), b"\"a\\\n\xff");
-    assert!(RecordLine::parse(&expected.replace("\"node\"", "\"later\":[1],\"node\"")).is_ok());
-    assert!(RecordLine::parse("MSG t").is_err());
-    assert!(RecordLine::parse("RECORD {}").is_err());
+    assert!(RecordDetails::parse(&expected.replace("\"node\"", "\"later\":[1],\"node\"")).is_ok());
+    assert!(RecordDetails::parse("MSG t").is_err());
+    assert!(RecordDetails::parse("RECORD {}").is_err());
 }
 
 #[test]
@@ -351,7 +351,7 @@ fn a_record_line_has_all_optional_fields() {
     let line = written_text(|out| view.write_record_with(how, out));
     let more = r#","bound":0.000022,"headers":{"a":"x \"y\"","b":""},"group":"g","delivery":2,"late":true,"text":"hi"}"#;
     assert!(line.trim_end().ends_with(more), "{line}");
-    let record = RecordLine::parse(line.trim_end()).expect("reads back");
+    let record = RecordDetails::parse(line.trim_end()).expect("reads back");
     assert_eq!((record.bound_us, record.late), (Some(22), true));
     assert_eq!((record.group.as_deref(), record.delivery), (Some("g"), Some(2)));
     assert_eq!(record.headers.into_iter().collect::<Vec<_>>(), headers);

@@ -5,42 +5,45 @@ use crate::line::*;
 
 #[test]
 fn topic_and_group_lines_parse_to_themselves() {
-    let topic = TopicLine {
+    let topic = TopicDetails {
         topic: "a b\"".to_owned(),
         high_watermark: 7,
         records_per_s: 1.5,
-        ..TopicLine::default()
+        ..TopicDetails::default()
     };
     let line = written_text(|out| topic.write(out));
     assert_eq!(
-        TopicLine::parse(line.trim_end())
+        TopicDetails::parse(line.trim_end())
             .expect("a TOPIC line")
             .expect("JSON"),
         topic
     );
-    let group = GroupLine {
+    let group = GroupDetails {
         topic: "t".to_owned(),
         group: "g".to_owned(),
         members: Some(2),
-        ..GroupLine::default()
+        ..GroupDetails::default()
     };
     let line = written_text(|out| group.write(out));
     assert_eq!(
-        GroupLine::parse(line.trim_end())
+        GroupDetails::parse(line.trim_end())
             .expect("a GROUP line")
             .expect("JSON"),
         group
     );
-    assert!(TopicLine::parse(&line).is_none() && TopicLine::parse("TOPIC {").expect("a TOPIC line").is_err());
+    assert!(
+        TopicDetails::parse(&line).is_none()
+            && TopicDetails::parse("TOPIC {").expect("a TOPIC line").is_err()
+    );
 }
 
 #[test]
 fn rates_are_rounded_to_two_decimals() {
     let check = |per_s: f64, expected: &str| {
-        let topic = TopicLine {
+        let topic = TopicDetails {
             records_per_s: per_s,
             bytes_per_s: per_s,
-            ..TopicLine::default()
+            ..TopicDetails::default()
         };
         let line = written_text(|out| topic.write(out));
         let rates = format!("\"records_per_s\":{expected},\"bytes_per_s\":{expected}}}\n");

@@ -120,7 +120,7 @@ proptest! {
         let _ = looks_like_http(&line);
         let text = String::from_utf8_lossy(&line);
         let _ = Reply::parse(&text);
-        let _ = RecordLine::parse(&text);
+        let _ = RecordDetails::parse(&text);
     }
 
     #[test]
@@ -162,12 +162,12 @@ proptest! {
             ..record_view(text.as_bytes(), true)
         };
         let line = written_text(|out| view.write_record(out));
-        let record = RecordLine::parse(line.trim_end_matches('\n')).expect("a valid line");
+        let record = RecordDetails::parse(line.trim_end_matches('\n')).expect("a valid line");
         prop_assert_eq!((&record.topic, &record.id, &record.text), (&words.0, &words.1, &text));
         prop_assert_eq!((record.offset, record.logical_time, record.log_index), numbers);
         prop_assert_eq!((record.ts_us, record.corrected_us), times);
         let json = serde_json::to_string(&record).expect("serialises");
-        prop_assert_eq!(serde_json::from_str::<RecordLine>(&json).expect("a valid line"), record);
+        prop_assert_eq!(serde_json::from_str::<RecordDetails>(&json).expect("a valid line"), record);
     }
 
     #[test]

@@ -121,21 +121,21 @@ fn the_details_of_a_record_extend_its_line() {
             (details.key.as_deref(), details.ends_key, details.ttl_ms),
             (key, key.is_some(), ttl_ms)
         );
-        assert_eq!(details.line, RecordLine::parse(&line).expect("a record"));
+        assert_eq!(details, RecordDetails::parse(&line).expect("a record"));
     }
 }
 
 #[test]
 fn the_details_of_a_topic_are_read_from_older_nodes_too() {
     let parse = |line: String| TopicDetails::parse(&line).expect("a topic").expect("JSON");
-    let line = TopicLine {
+    let line = TopicDetails {
         high_watermark: 9,
         log_start_offset: 3,
-        ..TopicLine::default()
+        ..TopicDetails::default()
     };
     let mut details = parse(written_text(|out| line.write(out)));
     assert_eq!(details.records, 7);
     (details.records, details.settings) = (0, Some(TopicSettings::default()));
-    details.policy = Some(crate::settings::TopicPolicy::DEFAULT);
+    details.settings = Some(crate::settings::TopicSettings::DEFAULT);
     assert_eq!(parse(written_text(|out| details.write(out))), details);
 }

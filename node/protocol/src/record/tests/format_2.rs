@@ -7,7 +7,7 @@ use crate::{
     codec::Reader,
     line::{Command, PublishCommand, PublishOptions, TopicCommand},
     record::{Delay, Extras, Origin},
-    topic_op::{Discard, Setting, TopicAction, TopicOp},
+    topic_op::{Discard, Setting, TopicAction},
     upkeep::{Chunk, ClusterLimits, Copied, Upkeep},
 };
 
@@ -28,15 +28,15 @@ fn any_setting() -> impl Strategy<Value = Setting> {
 
 fn any_topic_op() -> BoxedStrategy<TopicAction> {
     prop_oneof![
-        (vec(any_setting(), 0..8), any::<bool>()).prop_map(|(settings, from_one)| TopicOp::Create {
+        (vec(any_setting(), 0..8), any::<bool>()).prop_map(|(settings, from_one)| TopicAction::Create {
             settings: settings.into_iter().collect(),
             from_one
         }),
-        vec(any_setting(), 0..4).prop_map(TopicOp::Set),
-        Just(TopicOp::Delete),
+        vec(any_setting(), 0..4).prop_map(TopicAction::set),
+        Just(TopicAction::Delete),
         (any::<Option<u64>>(), option::of(TEXT_REGEX))
-            .prop_map(|(before, key)| TopicOp::Purge { before, key }),
-        TEXT_REGEX.prop_map(|id| TopicOp::Cancel { id }),
+            .prop_map(|(before, key)| TopicAction::Purge { before, key }),
+        TEXT_REGEX.prop_map(|id| TopicAction::Cancel { id }),
     ]
     .prop_map_into()
     .boxed()
@@ -140,7 +140,7 @@ proptest! {
 
     #[test]
     fn changes_and_options_survive_a_command_line(op in any_topic_op(), options in any_options()) {
-        let change = Command::Topic(TopicCommand { topic: "t", op, id: Some("m") });
+        let change = Command::Topic(TopicCommand { topic: "t", op, id: Some("m"), is_flagged: false });
         let publish = Command::Publish(PublishCommand { topic: "t", options, ..PublishCommand::default() });
         for command in [change, publish] {
             let mut out = Vec::new();

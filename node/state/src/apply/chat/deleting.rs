@@ -9,7 +9,7 @@ use wiber_protocol::{
     chat::{
         conversation::people_of,
         labels::Settings,
-        op::{ChatOp, ChatOutcome, OffsetRuns},
+        op::{ChatOp, ChatOutcome, Notice, OffsetRuns},
         rooms::RoomChange,
     },
     record::Record,
@@ -57,13 +57,13 @@ impl State {
     pub(super) fn delete_for_notice(&mut self, record: &Record) {
         let name = &record.topic;
         let extras = record.extras();
-        let Some(&ChatOp::Delete { target, .. }) = extras.chat_op.as_deref() else {
+        let Some(&ChatOp::Delete(Notice { target, .. })) = extras.chat_op.as_deref() else {
             return;
         };
         if Command::classify(record) != Command::Publish {
             return;
         }
-        if let Some(erasure) = &extras.erasure {
+        if let Some(erasure) = extras.erasure() {
             self.delete_with_earlier(name, target, &erasure.earlier);
             self.note_erasure(name, target, erasure.author);
         } else if !mutant::is_broken(Mutant::DeletionOnlyAnnounced) {

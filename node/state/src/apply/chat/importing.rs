@@ -14,7 +14,7 @@ use wiber_protocol::{
     },
     record::Record,
     rpc::PublishOutcome,
-    settings::TopicPolicy,
+    settings::TopicSettings,
     topic_op::TopicAction,
 };
 
@@ -90,7 +90,7 @@ impl State {
         self.check_room(name, 1)?;
         if self.topics.existing(name).is_none() {
             let create = TopicAction::Create {
-                settings: TopicPolicy::default(),
+                settings: TopicSettings::default(),
                 from_one: true,
             };
             self.try_change(self.now().log_index, name, &create)?;

@@ -76,20 +76,17 @@ impl State {
         topic: Option<&Topic>,
     ) -> Option<PublishOutcome> {
         let extras = record.extras();
-        let refusal = match (extras.chat_op.as_deref(), &extras.amendment) {
-            (None, None) => return None,
+        let refusal = match extras.chat_op.as_deref()? {
             _ if Command::classify(record) != Command::Publish => return None,
-            (_, Some(check)) => self.amendment_refusal(record, check),
-            (Some(ChatOp::Send { is_user, .. }), _) => {
+            ChatOp::Amend(check) => self.amendment_refusal(record, check),
+            ChatOp::Send { is_user, .. } => {
                 let access = self.rooms.access(&record.topic, record.header(HEADER_SENDER)?);
                 let may_write =
                     access.permits(Right::Publish, true) || mutant::is_broken(Mutant::RightCheckedOnlyByNode);
                 (!may_write || *is_user && self.is_queue(&record.topic)).then_some(ChatOutcome::Denied)
             }
-            (Some(ChatOp::Announce(advance)), _) => {
-                (!self.app_queues.is_at(&record.topic, advance, &self.topics))
-                    .then_some(ChatOutcome::Outdated)
-            }
+            ChatOp::Announce(advance) => (!self.app_queues.is_at(&record.topic, advance, &self.topics))
+                .then_some(ChatOutcome::Outdated),
             _ => None,
         };
         let is_outdated = || {

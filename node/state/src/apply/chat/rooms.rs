@@ -327,7 +327,7 @@ impl State {
             let change = RoomChange::Message {
                 // The news also reach people from whom the target is hidden.
                 sender: sender
-                    .filter(|_| record.extras().amendment.is_none())
+                    .filter(|_| record.extras().amendment().is_none())
                     .map(str::to_owned),
                 is_quiet: record.header(HEADER_QUIET).is_some(),
             };

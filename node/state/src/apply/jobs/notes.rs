@@ -15,7 +15,7 @@ use wiber_protocol::{
     jobs::{HEADER_RESULT_ERROR, JobState},
     record::Record,
     rpc::PublishOutcome,
-    settings::{Retention, TopicPolicy},
+    settings::{Retention, TopicSettings},
     work_op::{Receipt, WorkOutcome},
 };
 
@@ -110,7 +110,7 @@ impl State {
         if self.topics.next_offset(NOTES_TOPIC) == 1 {
             // Create the hidden topic with `retention: done`. Such a topic indexes every record, so its records can be
             // deleted one by one.
-            let mut settings = TopicPolicy::DEFAULT;
+            let mut settings = TopicSettings::DEFAULT;
             settings.retention = Retention::Done;
             self.topics
                 .edit_or_create(&record.topic, self.now(), |topic| topic.configure(settings));
@@ -149,7 +149,7 @@ impl State {
         // own settings, so it will not delete the results.
         if has_room && self.topics.get(&record.topic).and_then(Topic::settings).is_none() {
             self.topics.edit_or_create(&record.topic, self.now(), |topic| {
-                topic.configure(TopicPolicy::DEFAULT);
+                topic.configure(TopicSettings::DEFAULT);
             });
         }
         has_room.then(|| self.store_message_or_result(record, true))

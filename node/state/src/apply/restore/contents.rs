@@ -11,7 +11,7 @@ use wiber_protocol::{
     record::{Origin, Record},
     rpc::PublishOutcome,
     schedule::{MAX_SCHEDULES, ScheduleOutcome},
-    settings::TopicPolicy,
+    settings::TopicSettings,
     topic_op::TopicAction,
     upkeep::HISTORY_FORMAT,
 };
@@ -33,7 +33,7 @@ impl State {
         &mut self,
         token: u64,
         name: &Arc<str>,
-        (settings, start): (Option<TopicPolicy>, u64),
+        (settings, start): (Option<TopicSettings>, u64),
         register: Option<Register>,
     ) -> RestoreResult {
         require(!self.sweeps.is_deleting(name), PublishOutcome::TopicBusy)?;

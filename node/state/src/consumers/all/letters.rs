@@ -3,7 +3,7 @@
 //! While pending jobs need its dead letters, a dead-letter topic is *pinned*: it is configured with placeholder
 //! settings. The cluster's retention skips every topic that has settings, so it does not delete those dead letters.
 
-use wiber_protocol::{rpc::PublishOutcome, settings::TopicPolicy};
+use wiber_protocol::{rpc::PublishOutcome, settings::TopicSettings};
 
 use super::Consumers;
 use crate::{
@@ -19,15 +19,15 @@ use crate::{
 /// distinguishes them from settings that a user has made.
 const PINNED_DESCRIPTION: &str = "kept while redriven or parked records need these dead letters";
 
-fn pinned_settings() -> TopicPolicy {
-    let mut pinned = TopicPolicy::DEFAULT;
+fn pinned_settings() -> TopicSettings {
+    let mut pinned = TopicSettings::DEFAULT;
     PINNED_DESCRIPTION.clone_into(&mut pinned.description);
     pinned
 }
 
 /// Returns whether `settings` are only a placeholder that no user chose. The placeholder *pins* a dead-letter topic: it
 /// keeps the topic's dead letters while other records need them.
-pub(crate) fn is_pinned(settings: &TopicPolicy) -> bool {
+pub(crate) fn is_pinned(settings: &TopicSettings) -> bool {
     settings.description == PINNED_DESCRIPTION && *settings == pinned_settings()
 }
 

@@ -5,7 +5,7 @@ use wiber_protocol::{
         GroupEventKind, GroupMember, GroupReport, LockedKey, OffsetRange, ParkedKey, PendingRecords,
     },
     job::MAX_WAIT_MS,
-    line::GroupLine,
+    line::GroupDetails,
     work::GroupConfig,
 };
 
@@ -180,7 +180,7 @@ impl Consumer {
     }
 
     /// Like `status_line`, but does not count the records that the consumer has not reached yet.
-    pub fn status_line_to_cursor(&self, key: &Key, topics: &Topics) -> GroupLine {
+    pub fn status_line_to_cursor(&self, key: &Key, topics: &Topics) -> GroupDetails {
         let source = self.source(key, topics);
         let (passed, first_passed) = self.backlog.count_skipped_records(source);
         let first_open = self.open_records().next().map(|(offset, _)| offset);
@@ -206,7 +206,7 @@ impl Consumer {
             .filter(|offset| *offset < self.backlog.position(source));
         lag = lag.saturating_sub(ahead.count() as u64);
         let settings = &self.definition.settings;
-        GroupLine {
+        GroupDetails {
             topic: key.topic.to_string(),
             group: key.listed_name(),
             next_offset: first_open
@@ -220,6 +220,8 @@ impl Consumer {
             dead_letters: self.progress.exhausted,
             ack_timeout_ms: settings.ack_timeout_ms,
             max_deliveries: settings.max_deliveries.try_into().unwrap_or(u32::MAX),
+            counts: None,
+            paused: false,
             members: None,
         }
     }
@@ -234,7 +236,7 @@ impl Consumer {
     }
 
     /// Describes the consumer without its members. The lag counts all new records, even if a filter will skip some.
-    pub fn status_line(&self, key: &Key, topics: &Topics) -> GroupLine {
+    pub fn status_line(&self, key: &Key, topics: &Topics) -> GroupDetails {
         let (mut line, topic) = (
             self.status_line_to_cursor(key, topics),
             topics.offsets(&key.topic),

@@ -7,7 +7,9 @@ use wiber_protocol::{
         conversation::{MARKERS_TOPIC, marker_key},
         labels::Json,
         message::{Event, EventKind},
-        op::{Advance, AmendmentCheck, ChatChange, ChatOp, Erasure, HEADER_QUIET, HEADER_SENDER, Seen},
+        op::{
+            Advance, AmendmentCheck, ChatChange, ChatOp, Erasure, HEADER_QUIET, HEADER_SENDER, Notice, Seen,
+        },
         rooms::{Grant, History, RightSet},
         update::{ChatRole, ChatUpdate, ImportOp, ImportedParticipant, Place, SettingsChange},
     },
@@ -33,7 +35,7 @@ fn with_op(topic: &str, op: ChatOp) -> Record {
 }
 
 fn with_update(topic: &str, update: ChatUpdate) -> Record {
-    record(topic, |extras| extras.chat_update = Some(update.into()))
+    with_op(topic, ChatOp::Update(update))
 }
 
 fn with_role(mut record: Record, role: ChatRole) -> Record {
@@ -228,7 +230,14 @@ impl RandomLog {
 
     fn notice(&self, topic: &str, target: u64) -> Record {
         let created = self.created(topic);
-        let mut notice = with_op(topic, ChatOp::Delete { target, created });
+        let mut notice = with_op(
+            topic,
+            ChatOp::Delete(Notice {
+                target,
+                created,
+                erasure: None,
+            }),
+        );
         notice.headers.push((HEADER_QUIET.into(), "true".into()));
         notice
     }
@@ -284,7 +293,7 @@ impl RandomLog {
                     reactions_end: (kind == EventKind::Reacted).then(|| self.random_recent_offset(topic)),
                     notice_target: None,
                 };
-                let mut amendment = record(topic, |extras| extras.amendment = Some(check.into()));
+                let mut amendment = with_op(topic, ChatOp::Amend(check));
                 amendment.headers = Event { kind, target }.headers();
                 let mut amendment = self.written_by(person, amendment);
                 amendment.id.insert_str(0, kind.id_prefix());
@@ -293,10 +302,10 @@ impl RandomLog {
             6 => Some(with_role(self.notice(topic, target), ChatRole::DeletesLine)),
             7 if is_room => {
                 let mut notice = self.notice(topic, target);
-                notice.extras.as_mut()?.erasure = Some(Box::new(Erasure {
+                notice.extras.as_mut()?.set_erasure(Erasure {
                     earlier: (target.saturating_sub(3).max(1)..target).collect(),
                     author: Rooms::author_hash(person),
-                }));
+                });
                 Some(notice)
             }
             8 if is_room => Some(with_update(topic, ChatUpdate::RoomData(self.json()))),

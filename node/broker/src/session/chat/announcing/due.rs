@@ -92,7 +92,7 @@ impl Due {
             )
         };
         let mut last = job(target);
-        if let Some(erasure) = &notice.record.extras().erasure
+        if let Some(erasure) = notice.record.extras().erasure()
             && !mutant::is_broken(Mutant::ErasureUntold)
         {
             let told = if next.from == notice.offset { *erased } else { 0 };

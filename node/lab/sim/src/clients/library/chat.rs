@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use wiber_client::{Client, DirectMessage, PublishError, Published, ReadError, Refusal, calls::CallError};
 use wiber_protocol::{
     chat::{
-        calls::{Allowance, Call, Declined, Listable, NewMessage, Position, Reply, Start},
+        calls::{Allowance, Declined, Listable, NewMessage, Position, Request, Response, Start},
         conversation::people_of,
         list_lines::ConversationQuery,
     },
@@ -161,7 +161,7 @@ impl Action<'_> {
         self.program.oracle().with_chat(check)
     }
 
-    async fn call<T>(&self, call: Call, pick: fn(Reply) -> Option<T>) -> Result<T, CallError> {
+    async fn call<T>(&self, call: Request, pick: fn(Response) -> Option<T>) -> Result<T, CallError> {
         self.client
             .call(call, Instant::now() + DEADLINE, &mut 0, pick)
             .await
@@ -252,7 +252,7 @@ impl Action<'_> {
             Err(CallError::Declined(Declined::LostPosition | Declined::CannotTell)) => true,
             Err(CallError::Declined(Declined::NeedsSearch)) if !may_search => false,
             Ok(Err(PublishError::Unavailable(_))) => false,
-            Ok(Err(error)) => tolerate(CallError::Rejected(error.to_string())).map(|()| false)?,
+            Ok(Err(error)) => tolerate(CallError::rejected(error.to_string())).map(|()| false)?,
             Err(error) => tolerate(error).map(|()| false)?,
         };
         if let Some(seen) = new.seen.as_ref().filter(|_| is_lost) {
@@ -290,12 +290,12 @@ impl Action<'_> {
         } else {
             let (topic, person) = (topic.to_owned(), person.to_owned());
             self.call(
-                Call::Read {
+                Request::Read {
                     topic,
                     person,
                     position,
                 },
-                Reply::read,
+                Response::marker,
             )
             .await
         };
@@ -317,7 +317,7 @@ impl Action<'_> {
             Start::Before(offset),
         ]);
         let limit = dice.between(1, 20);
-        let call = Call::History {
+        let call = Request::History {
             caller: wiber_protocol::chat::calls::Caller {
                 person: self.person.to_owned(),
                 is_granted: true,
@@ -327,7 +327,7 @@ impl Action<'_> {
             epoch,
             limit,
         };
-        let result = self.call(call, Reply::history).await;
+        let result = self.call(call, Response::history).await;
         self.note(&(start, result.as_ref().map(|page| page.high_watermark)))
             .await;
         match result {
@@ -359,7 +359,7 @@ impl Action<'_> {
     }
 
     async fn list_as_user(&self) -> Verdict {
-        let call = Call::List {
+        let call = Request::List {
             person: self.person.to_owned(),
             after: None,
             limit: self.program.dice.between(1, 5),
@@ -368,7 +368,7 @@ impl Action<'_> {
                 ..Listable::default()
             },
         };
-        let result = self.call(call, Reply::list).await;
+        let result = self.call(call, Response::list).await;
         self.note(&("unread", result.as_ref().map(|page| page.unread_total)))
             .await;
         result.map_or_else(tolerate, |page| {
@@ -402,7 +402,7 @@ impl Action<'_> {
 fn as_call_error(error: ReadError) -> CallError {
     match error {
         ReadError::Unavailable(text) => CallError::Unavailable(text),
-        error => CallError::Rejected(error.to_string()),
+        error => CallError::rejected(error.to_string()),
     }
 }
 
@@ -412,7 +412,7 @@ pub(super) fn tolerate(error: CallError) -> Verdict {
         CallError::Unavailable(_) | CallError::Unknown(_) | CallError::Declined(Declined::Overloaded) => {
             Ok(())
         }
-        CallError::Rejected(text) if text.contains("disk is full") => Ok(()),
+        CallError::Rejected(failure) if failure.line.contains("disk is full") => Ok(()),
         error => Err(format!("no fault explains {error:?}")),
     }
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use wiber_client::{AckError, GroupOptions, Member, MemberEvent, RecordLine, SubscribeStart};
+use wiber_client::{AckError, GroupOptions, Member, MemberEvent, RecordDetails, SubscribeStart};
 
 use super::Program;
 use crate::{
@@ -63,7 +63,7 @@ impl Program {
         }
     }
 
-    async fn acknowledge(&self, topic: &str, member: &Member, record: &RecordLine) {
+    async fn acknowledge(&self, topic: &str, member: &Member, record: &RecordDetails) {
         let acked = member.ack(record).await;
         say!(self.world(), self.name, "ack {}: {acked:?}", record.offset);
         match acked {
@@ -78,7 +78,7 @@ impl Program {
 
     /// Reports to the oracle that a group member received a record. If the record belongs to another group or topic,
     /// the simulation fails, and the function returns `None`.
-    pub(super) fn report_delivery(&self, topic: &str, group: &str, record: RecordLine) -> Option<HandOut> {
+    pub(super) fn report_delivery(&self, topic: &str, group: &str, record: RecordDetails) -> Option<HandOut> {
         let text = format!("{record:?}");
         let Some((shown, of, delivery)) = ReceivedRecord::split_delivery(record) else {
             self.fail(&format!("delivered without a group: {text}"));

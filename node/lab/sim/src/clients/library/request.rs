@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use wiber_client::{GroupOptions, PublishError, RecordLine, RequestError, ServeError, SubscribeStart};
+use wiber_client::{GroupOptions, PublishError, RecordDetails, RequestError, ServeError, SubscribeStart};
 use wiber_protocol::line::HEADER_CORRELATION_ID;
 
 use super::Program;
@@ -89,7 +89,7 @@ impl Program {
             .max_deliveries(20);
         let made = AtomicU64::new(0);
         loop {
-            let answer = async |request: RecordLine| self.answer(&request, &made);
+            let answer = async |request: RecordDetails| self.answer(&request, &made);
             match self.client.serve(TOPIC, GROUP, options, answer).await {
                 Err(ServeError::Reply(_) | ServeError::Ack(_)) => {}
                 ended => self.fail(&format!("serving ended with {ended:?}")),
@@ -98,7 +98,7 @@ impl Program {
     }
 
     /// Returns a server's reply to a request. Sometimes returns `None` on purpose, so that the request gets no reply.
-    fn answer(&self, request: &RecordLine, made: &AtomicU64) -> Option<String> {
+    fn answer(&self, request: &RecordDetails, made: &AtomicU64) -> Option<String> {
         self.ensure_oracle_knows(TOPIC, request.offset);
         let handed_out = self.report_delivery(TOPIC, GROUP, request.clone())?;
         say!(self.world(), self.name, "{handed_out:?}");

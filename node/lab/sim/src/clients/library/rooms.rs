@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 use wiber_client::{Amendment, Client, calls::CallError};
 use wiber_feeds::announce_messages;
 use wiber_protocol::chat::{
-    calls::{Call, NewMessage, Reply},
+    calls::{NewMessage, Request, Response},
     conversation::people_of,
 };
 
@@ -250,7 +250,7 @@ impl Action<'_> {
         self.model(check)
     }
 
-    async fn call<T>(&self, call: Call, pick: fn(Reply) -> Option<T>) -> Result<T, CallError> {
+    async fn call<T>(&self, call: Request, pick: fn(Response) -> Option<T>) -> Result<T, CallError> {
         Box::pin(self.client.call(call, Instant::now() + DEADLINE, &mut 0, pick)).await
     }
 }

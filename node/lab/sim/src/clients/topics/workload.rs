@@ -5,7 +5,7 @@
 
 use wiber_protocol::{
     record::{Delay, Extras, Record},
-    topic_op::{Discard, Setting, TopicOp},
+    topic_op::{Discard, Setting, TopicAction},
 };
 
 use super::{
@@ -51,7 +51,7 @@ impl Workload {
             // Give a setting to a topic that the other clients use. That exempts the topic from the cluster's
             // retention, so it must now keep all its records.
             let settings = vec![Setting::Description("kept for ever".to_owned())];
-            requests.push(self.topic_change_request(TOPICS[2], TopicOp::Set(settings)));
+            requests.push(self.topic_change_request(TOPICS[2], TopicAction::set(settings)));
         }
         requests
     }
@@ -67,7 +67,7 @@ impl Workload {
             75..79 if !self.delayed.is_empty() => {
                 let age = self.dice.index(self.delayed.len().min(3));
                 let (topic, id) = self.delayed[self.delayed.len() - 1 - age].clone();
-                self.topic_change_request(topic, TopicOp::Cancel { id })
+                self.topic_change_request(topic, TopicAction::Cancel { id })
             }
             _ => {
                 let (topic, op) = self.random_topic_op();
@@ -76,12 +76,12 @@ impl Workload {
         }
     }
 
-    fn random_topic_op(&self) -> (&'static str, TopicOp) {
+    fn random_topic_op(&self) -> (&'static str, TopicAction) {
         let dice = &self.dice;
-        let set = |setting| TopicOp::Set(vec![setting]);
+        let set = |setting| TopicAction::set(vec![setting]);
         let max_records = Setting::MaxRecords(dice.pick(&[None, Some(3), Some(10)]));
         match dice.between(0, 18) {
-            0..3 => (RECREATED_TOPIC, TopicOp::Delete),
+            0..3 => (RECREATED_TOPIC, TopicAction::Delete),
             3..7 => (RECREATED_TOPIC, create_topic_op(max_records, dice.permille(600))),
             7 => (RECREATED_TOPIC, set(Setting::DenyDelete(dice.permille(200)))),
             8 | 9 => (
@@ -116,7 +116,7 @@ impl Workload {
                 let before = dice.permille(700).then(|| dice.between(end / 2 + 1, end + 3));
                 (
                     topic,
-                    TopicOp::Purge {
+                    TopicAction::Purge {
                         before,
                         key: self.random_key(600),
                     },
@@ -208,11 +208,11 @@ impl Workload {
         record
     }
 
-    fn topic_change_request(&mut self, topic: &str, op: TopicOp) -> Vec<Record> {
+    fn topic_change_request(&mut self, topic: &str, op: TopicAction) -> Vec<Record> {
         vec![self.record(
             topic,
             Extras {
-                topic_op: Some(op.into()),
+                topic_op: Some(op),
                 ..Extras::default()
             },
         )]
@@ -238,8 +238,8 @@ impl Workload {
     }
 }
 
-fn create_topic_op(setting: Setting, from_one: bool) -> TopicOp {
-    TopicOp::Create {
+fn create_topic_op(setting: Setting, from_one: bool) -> TopicAction {
+    TopicAction::Create {
         settings: [setting].into_iter().collect(),
         from_one,
     }

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 use wiber_broker::Replica;
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp, GroupSettings},
-    line::RecordLine,
+    line::RecordDetails,
     record::Record,
 };
 
@@ -286,7 +286,7 @@ impl Inner {
 /// `deliveries`.
 fn is_dead_letter_of(
     record: &Record,
-    original: &RecordLine,
+    original: &RecordDetails,
     group: &str,
     deliveries: RangeInclusive<u32>,
 ) -> bool {

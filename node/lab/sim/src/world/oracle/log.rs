@@ -7,13 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bytes::Bytes;
 use wiber_broker::{Replica, read::fetch::FetchError};
-use wiber_protocol::{
-    entry::Entry,
-    ids::LogId,
-    line::{RecordDetails, RecordLine},
-    pattern::Pattern,
-    record::Record,
-};
+use wiber_protocol::{entry::Entry, ids::LogId, line::RecordDetails, pattern::Pattern, record::Record};
 use wiber_storage::StoredEntry;
 
 use super::{Oracle, ReceivedRecord, stored::Stored, topics::Topics};
@@ -67,8 +61,8 @@ impl CommittedLog {
         self.entries.len() as u64
     }
 
-    pub(super) fn record(&self, topic: &str, offset: u64) -> Option<&RecordLine> {
-        self.stored(topic, offset).map(|stored| &*stored.line)
+    pub(super) fn record(&self, topic: &str, offset: u64) -> Option<&RecordDetails> {
+        self.stored(topic, offset).map(|stored| &stored.line)
     }
 
     pub(super) fn stored(&self, topic: &str, offset: u64) -> Option<&Stored> {
@@ -100,13 +94,13 @@ impl CommittedLog {
     }
 
     /// Returns whether the record still existed after the log entry `index` was applied.
-    pub(super) fn is_live_after(&self, record: &RecordLine, index: u64) -> bool {
+    pub(super) fn is_live_after(&self, record: &RecordDetails, index: u64) -> bool {
         let stored = self.model.at(&record.topic, index).get(record.offset);
         stored.is_some_and(|stored| stored.line.logical_time == record.logical_time)
     }
 
     /// Returns whether a pattern subscription is allowed to omit the record without notifying the subscriber.
-    pub(super) fn may_be_skipped(&self, record: &RecordLine) -> bool {
+    pub(super) fn may_be_skipped(&self, record: &RecordDetails) -> bool {
         let has_settings = self.model.current(&record.topic).settings.is_some();
         (has_settings || TOPICS_WITH_GAPS.contains(&record.topic.as_str()))
             && !self.is_live_after(record, u64::MAX)
@@ -142,12 +136,12 @@ impl CommittedLog {
         pattern: &'a Pattern,
         after: u64,
         until: u64,
-    ) -> impl Iterator<Item = &'a RecordLine> {
+    ) -> impl Iterator<Item = &'a RecordDetails> {
         let places = (after < until).then(|| self.places.range(after + 1..=until));
         places
             .into_iter()
             .flatten()
-            .map(|(_, record)| &*record.line)
+            .map(|(_, record)| &record.line)
             .filter(|record| pattern.matches(&record.topic))
     }
 
@@ -186,7 +180,7 @@ impl CommittedLog {
         self.lamport = record.lamport.max(self.lamport + 1);
         let extras = record.extras().clone();
         let is_text = std::str::from_utf8(&record.body).is_ok();
-        let line = RecordLine {
+        let line = RecordDetails {
             topic: record.topic.to_string(),
             id: record.id,
             offset,
@@ -202,10 +196,11 @@ impl CommittedLog {
                 .then_some(i64::try_from(record.error_bound_us).unwrap_or(i64::MAX)),
             data: (!is_text).then(|| BASE64.encode(&record.body)),
             text: String::from_utf8_lossy(&record.body).into_owned(),
-            ..RecordLine::default()
+            key: extras.key,
+            ends_key: extras.ends_key,
+            ttl_ms: extras.ttl_ms,
+            ..RecordDetails::default()
         };
-        let mut line = RecordDetails::from(line);
-        (line.key, line.ends_key, line.ttl_ms) = (extras.key, extras.ends_key, extras.ttl_ms);
         let stored = Arc::new(Stored {
             clock_ms,
             line,

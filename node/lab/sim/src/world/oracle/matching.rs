@@ -1,6 +1,6 @@
 //! Checks pattern subscriptions: a subscriber must receive every record of every matching topic, in log order.
 
-use wiber_protocol::{line::RecordLine, pattern::Pattern};
+use wiber_protocol::{line::RecordDetails, pattern::Pattern};
 
 use super::{Inner, Oracle};
 use crate::{settings::STATE_LIMITS, world::World};
@@ -67,8 +67,8 @@ impl Oracle {
         &self,
         pattern: &Pattern,
         (after, until): (u64, u64),
-        mut is_wanted: impl FnMut(&RecordLine) -> bool,
-    ) -> (Option<RecordLine>, bool) {
+        mut is_wanted: impl FnMut(&RecordDetails) -> bool,
+    ) -> (Option<RecordDetails>, bool) {
         let inner = self.0.lock();
         let found = inner
             .log
@@ -92,7 +92,7 @@ impl Inner {
             return false;
         }
         let mut between = self.log.matching(&step.pattern, step.after, step.until - 1);
-        let is_reported = |record: &RecordLine| {
+        let is_reported = |record: &RecordDetails| {
             record.logical_time <= step.skipped && !self.log.is_live_after(record, u64::MAX)
         };
         if let Some(left_out) =

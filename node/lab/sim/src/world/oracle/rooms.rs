@@ -14,10 +14,9 @@ mod labels;
 use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_protocol::chat::{
-    calls::NewMessage,
+    calls::{Action, Amendment, NewMessage},
     conversation::people_of,
     labels::{Json, Settings},
-    requests::{Action, Amendment},
     rooms::{Grant, GrantChange, History, Right, RoomEvent},
 };
 use wiber_state::State;

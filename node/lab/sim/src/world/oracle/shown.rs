@@ -1,7 +1,7 @@
 //! Parses the records that clients receive: `RECORD` lines, and the lines with nine fields that answer `SUB` and
 //! `HISTORY`.
 
-use wiber_protocol::line::{RecordLine, RecordLineError, RecordView};
+use wiber_protocol::line::{RecordDetails, RecordLineError, RecordView};
 
 use super::stored::Stored;
 
@@ -15,7 +15,7 @@ pub struct ReceivedRecord {
 
 #[derive(Clone, Debug)]
 enum Form {
-    Record(Box<RecordLine>),
+    Record(Box<RecordDetails>),
     /// A line with nine fields, as the client received it.
     Fields(String),
 }
@@ -23,15 +23,24 @@ enum Form {
 impl ReceivedRecord {
     /// Parses a `RECORD` line.
     pub fn parse_record_line(line: &str) -> Result<Self, RecordLineError> {
-        RecordLine::parse(line).map(Self::from_record_line)
+        RecordDetails::parse(line).map(Self::from_record_line)
     }
 
     /// Creates a received record from a parsed `RECORD` line.
-    pub fn from_record_line(record: RecordLine) -> Self {
+    pub fn from_record_line(record: RecordDetails) -> Self {
         Self {
             topic: record.topic.clone(),
             offset: record.offset,
-            form: Form::Record(Box::new(record)),
+            // These fields belong to the delivery, and not to the stored record.
+            form: Form::Record(Box::new(RecordDetails {
+                receipt: None,
+                ack_timeout_ms: None,
+                backoff_ms: None,
+                last: false,
+                steps: false,
+                access_index: 0,
+                ..record
+            })),
         }
     }
 
@@ -46,13 +55,13 @@ impl ReceivedRecord {
     /// Parses a `RECORD` line that a group member received. Returns the record, the group and the number of the
     /// delivery attempt.
     pub fn parse_delivery(line: &str) -> Result<(Self, String, u32), RecordLineError> {
-        let record = RecordLine::parse(line)?;
+        let record = RecordDetails::parse(line)?;
         Self::split_delivery(record).ok_or_else(|| RecordLineError::Kind(line.to_owned()))
     }
 
     /// Splits a parsed `RECORD` line that a group member received into the record, the group and the number of the
     /// delivery attempt. Returns `None` if the line has no group.
-    pub fn split_delivery(mut record: RecordLine) -> Option<(Self, String, u32)> {
+    pub fn split_delivery(mut record: RecordDetails) -> Option<(Self, String, u32)> {
         let (group, delivery) = (record.group.take()?, record.delivery.take()?);
         Some((Self::from_record_line(record), group, delivery))
     }
@@ -75,7 +84,7 @@ impl ReceivedRecord {
 
     /// Returns whether the received record equals the record `stored` in the oracle's log.
     pub(super) fn equals_stored(&self, stored: &Stored) -> bool {
-        let known = &*stored.line;
+        let known = &stored.line;
         match &self.form {
             Form::Record(record) => **record == *known,
             Form::Fields(line) => {

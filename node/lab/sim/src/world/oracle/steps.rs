@@ -29,7 +29,7 @@ use wiber_protocol::{
     job_op::{JobOp, JobOutcome, NOTES_TOPIC, serial_at},
     record::Record,
     rpc::PublishOutcome,
-    settings::TopicPolicy,
+    settings::TopicSettings,
     topic_op::TopicAction,
     work_op::{Verdict, WorkAction, WorkOutcome},
 };
@@ -354,7 +354,7 @@ impl StepOracle {
             }
             PublishOutcome::TopicChanged { .. } if let Some(TopicAction::Set(values)) = &extras.topic_op => {
                 self.keep_per_key
-                    .insert(queue, TopicPolicy::DEFAULT.with(values).keep_per_key);
+                    .insert(queue, TopicSettings::DEFAULT.with(values).keep_per_key);
             }
             PublishOutcome::TopicChanged { .. } | PublishOutcome::Sweeping { .. }
                 if self.changes.insert(record.id.clone()) =>

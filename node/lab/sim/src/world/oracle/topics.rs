@@ -8,7 +8,7 @@ mod requests;
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
-use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
+use wiber_protocol::{record::Record, settings::TopicSettings, topic_op::Discard};
 
 pub use self::reads::{Page, Query};
 pub(super) use self::requests::Requests;
@@ -21,7 +21,7 @@ pub(super) struct Topic {
     exists: bool,
     /// How many times a topic of this name was deleted.
     generation: u64,
-    pub settings: Option<TopicPolicy>,
+    pub settings: Option<TopicSettings>,
     /// The last trimmed offset, which is the log start offset minus 1.
     pub trimmed: u64,
     pub high_watermark: u64,
@@ -147,7 +147,7 @@ impl Topic {
         self.live.iter().map(|record| record.line.offset)
     }
 
-    fn bounds(&self) -> TopicPolicy {
+    fn bounds(&self) -> TopicSettings {
         self.settings.clone().unwrap_or_default()
     }
 

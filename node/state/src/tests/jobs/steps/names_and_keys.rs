@@ -6,7 +6,7 @@
 
 use wiber_protocol::{
     job_op::Replaceable,
-    settings::TopicPolicy,
+    settings::TopicSettings,
     work::{GroupChanges, OnExhausted, Order},
     work_op::{Expiry, Parting},
 };
@@ -201,7 +201,7 @@ fn a_child_does_not_displace_its_parent() {
     for (format, expected) in [(5, (SLEEPING, "cancelled")), (6, (refused, "running"))] {
         let ((mut case, receipt), mut settings) = (
             QueueFixture::with_running_job(format, job("p")),
-            TopicPolicy::DEFAULT,
+            TopicSettings::DEFAULT,
         );
         settings.keep_per_key = Some(1);
         case.change_topic("q", TopicAction::Set(settings.all()));

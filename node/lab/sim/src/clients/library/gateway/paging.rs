@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use wiber_client::{Read, ReadFrom};
-use wiber_protocol::chat::calls::{Call, Reply, Start};
+use wiber_protocol::chat::calls::{Request, Response, Start};
 
 use super::Watched;
 use crate::{count::Count, topic_names::CONVERSATIONS, world::oracle::chat::Verdict};
@@ -57,7 +57,7 @@ impl Watched {
     }
 
     async fn load_as_user(&self, before: u64, limit: u64) -> Option<OlderPage> {
-        let call = Call::History {
+        let call = Request::History {
             caller: wiber_protocol::chat::calls::Caller {
                 person: "reader".to_owned(),
                 is_granted: true,
@@ -70,7 +70,7 @@ impl Watched {
         let page = self
             .gateway
             .client
-            .call(call, Instant::now() + DEADLINE, &mut 0, Reply::history)
+            .call(call, Instant::now() + DEADLINE, &mut 0, Response::history)
             .await
             .ok()?;
         let messages = page.messages.into_iter().map(|of| (of.offset, of.id));

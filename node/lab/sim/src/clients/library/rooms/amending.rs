@@ -3,8 +3,7 @@
 use tokio::time::Instant;
 use wiber_client::{Amendment, MessagePage, MessagesQuery, Window, calls::CallError};
 use wiber_protocol::chat::{
-    calls::Declined,
-    requests::{Request, Response},
+    calls::{Declined, Request, Response},
     rooms::Right,
 };
 
@@ -18,7 +17,7 @@ impl Action<'_> {
         pick: fn(Response) -> Option<T>,
     ) -> Result<T, CallError> {
         let until = Instant::now() + DEADLINE;
-        Ok(Box::pin(self.client.request_chat(request, until, &mut 0, pick)).await?)
+        Box::pin(self.client.call(request, until, &mut 0, pick)).await
     }
 
     /// Picks few messages and keys, so that reactions meet each other.

@@ -3,9 +3,8 @@
 use tokio::time::Instant;
 use wiber_client::{Publish, UserError, calls::CallError};
 use wiber_protocol::chat::{
-    calls::{Call, Declined, NewMessage, Reply},
+    calls::{Declined, Deletion, NewMessage, Request, Response},
     conversation::people_of,
-    requests::{Request, Response},
     rooms::{GrantChange, History, Right},
 };
 
@@ -52,12 +51,11 @@ impl Action<'_> {
             history: dice.permille(700).then_some(history),
         };
         self.model(|of| of.begin_add(self.person, change));
-        let request = Request::add_participant(room, person, change);
+        let request = Request::Add { room, person, change };
         let until = Instant::now() + DEADLINE;
-        let joined = |response: Response| response.reply()?.joined();
-        let result = Box::pin(self.client.request_chat(request, until, &mut 0, joined)).await;
+        let result = Box::pin(self.client.call(request, until, &mut 0, Response::joined)).await;
         self.note(&("add", change, &result)).await;
-        result.map_err(CallError::from).map_or_else(tolerate, |_| {
+        result.map_or_else(tolerate, |_| {
             self.check(Count::RoomsChanged, |of| {
                 of.check_granted(self.floor, self.person, Some(change))
             })
@@ -67,7 +65,7 @@ impl Action<'_> {
     pub(super) async fn remove(&self, is_own: bool) -> Verdict {
         let (room, person) = (self.topic.to_owned(), self.person.to_owned());
         let result = self
-            .call(Call::Leave { room, person, is_own }, Reply::changed)
+            .call(Request::Leave { room, person, is_own }, Response::changed)
             .await;
         self.note(&("remove", &result)).await;
         match result {
@@ -94,13 +92,13 @@ impl Action<'_> {
         let other = people_in(self.topic)
             .into_iter()
             .find(|other| *other != self.person);
-        let call = Call::Block {
+        let call = Request::Block {
             blocker: self.person.to_owned(),
             blocked: other.expect("a conversation has two people").to_owned(),
             holds,
             is_own,
         };
-        let result = self.call(call, Reply::changed).await;
+        let result = self.call(call, Response::changed).await;
         self.note(&("block", holds, &result)).await;
         result.map_or_else(tolerate, |_| {
             self.check(Count::RoomsChanged, |of| {
@@ -118,12 +116,13 @@ impl Action<'_> {
     }
 
     pub(super) async fn delete_at(&self, offset: u64, is_own: bool) -> Verdict {
-        let call = Call::Delete {
+        let call = Request::Delete(Deletion {
             topic: self.topic.to_owned(),
             offset,
+            epoch: String::new(),
             caller: is_own.then(|| self.caller()),
-        };
-        let result = self.call(call, Reply::changed).await;
+        });
+        let result = self.call(call, Response::changed).await;
         self.note(&("delete", offset, is_own, &result)).await;
         match result {
             Ok(has_changed) => self.check(Count::RoomsDeleted, |of| {
@@ -169,7 +168,7 @@ impl Action<'_> {
                 self.count(Count::RoomsErased);
                 (program.oracle()).with_rooms(|all| all.check_erased(self.floor, self.person, with_messages))
             }
-            Err(UserError::Rejected(text)) => tolerate(CallError::Rejected(text)),
+            Err(UserError::Rejected(text)) => tolerate(CallError::rejected(text)),
             Err(_) => Ok(()),
         }
     }

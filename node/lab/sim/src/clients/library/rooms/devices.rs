@@ -15,11 +15,10 @@ use wiber_client::{Subscribe, SubscribeStart, SubscriptionEvent, Window, tails::
 use wiber_feeds::{Event, Reader, Record, SubscriptionAccess, Verdict as Judged};
 use wiber_protocol::{
     chat::{
-        calls::{Call, Opened, Position, Reply, Start},
+        calls::{Opened, Position, Request, Response, Start},
         message::{self, Envelope},
         op::HEADER_DELETED,
         people::NewsKind,
-        requests::{Request, Response},
         rooms::Right,
     },
     line::OriginLine,
@@ -114,13 +113,13 @@ impl Action<'_> {
     /// Recovers from the saved position if that is possible, and loads the newest messages otherwise.
     async fn subscribe(&self, gateway: &RoomGateway, saved: &mut Saved) -> Settled {
         let access = gateway.register(self.topic, self.person);
-        let call = Call::Open {
+        let call = Request::Open {
             topic: self.topic.to_owned(),
             caller: self.caller(),
             right: Right::Subscribe,
             saved: saved.position.clone(),
         };
-        let result = self.call(call, Reply::opened).await;
+        let result = self.call(call, Response::opened).await;
         self.note(&("open", saved.position.as_ref().map(|at| at.offset), &result))
             .await;
         let opened = match result {

@@ -92,7 +92,7 @@ impl Application {
         match result {
             Ok(Ok(_)) => Ok(true),
             Ok(Err(RoomError::Unconfirmed(_))) | Err(_) => Ok(false),
-            Ok(Err(RoomError::Rejected(text))) => tolerate(CallError::Rejected(text)).map(|()| false),
+            Ok(Err(RoomError::Rejected(text))) => tolerate(CallError::rejected(text)).map(|()| false),
             Ok(Err(error)) => Err(format!("is refused: {error}")),
         }
     }

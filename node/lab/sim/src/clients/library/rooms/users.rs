@@ -4,8 +4,8 @@ use tokio::time::Instant;
 use wiber_client::{PublishError, Window, calls::CallError};
 use wiber_protocol::chat::{
     calls::{
-        Allowance, Call, Caller, Declined, HistoryPage, ListPage, Listable, NewMessage, Position, Reply,
-        Start,
+        Allowance, Caller, Declined, HistoryPage, ListPage, Listable, NewMessage, Position, Request,
+        Response, Start,
     },
     conversation::people_of,
     rooms::Right,
@@ -153,7 +153,7 @@ impl Action<'_> {
             }
             Ok(Err(PublishError::Unknown(_))) | Err(CallError::Unknown(_)) => return Ok(()),
             Ok(Err(PublishError::Unavailable(_))) => {}
-            Ok(Err(error)) => tolerate(CallError::Rejected(error.to_string()))?,
+            Ok(Err(error)) => tolerate(CallError::rejected(error.to_string()))?,
             Err(CallError::Declined(Declined::LostPosition | Declined::CannotTell)) => {
                 let seen = new.seen.as_ref().map_or(u64::MAX, |seen| seen.offset);
                 self.model(|of| of.check_cannot_tell(self.person, seen))?;
@@ -171,26 +171,26 @@ impl Action<'_> {
 
     /// The oracle learns the new marker from the log.
     async fn mark_read(&self) -> Verdict {
-        let call = Call::Read {
+        let call = Request::Read {
             topic: self.topic.to_owned(),
             person: self.person.to_owned(),
             position: self.position(),
         };
-        let result = self.call(call, Reply::read).await;
+        let result = self.call(call, Response::marker).await;
         self.note(&("read", &result)).await;
         result.map_or_else(|error| self.explain(error, Right::Subscribe, true), |_| Ok(()))
     }
 
     /// Returns `None` if the call has failed with a good reason.
     pub(super) async fn load_history(&self, start: Start) -> Result<Option<HistoryPage>, String> {
-        let call = Call::History {
+        let call = Request::History {
             topic: self.topic.to_owned(),
             caller: self.caller(),
             start,
             epoch: String::new(),
             limit: self.app.program.dice.between(1, 30),
         };
-        let result = self.call(call, Reply::history).await;
+        let result = self.call(call, Response::history).await;
         self.note(&(start, result.as_ref().map(|page| page.high_watermark)))
             .await;
         match (result, start) {
@@ -211,7 +211,7 @@ impl Action<'_> {
 
     /// Returns `None` if the call has failed with a good reason.
     pub(super) async fn list(&self) -> Result<Option<ListPage>, String> {
-        let call = Call::List {
+        let call = Request::List {
             person: self.person.to_owned(),
             after: None,
             limit: CHANNELS.len() as u64,
@@ -220,7 +220,7 @@ impl Action<'_> {
                 ..Listable::default()
             },
         };
-        let result = self.call(call, Reply::list).await;
+        let result = self.call(call, Response::list).await;
         self.note(&("list", result.as_ref().map(|page| page.unread_total)))
             .await;
         let page = match result {
@@ -234,13 +234,13 @@ impl Action<'_> {
     }
 
     async fn list_participants(&self) -> Verdict {
-        let call = Call::Participants {
+        let call = Request::Participants {
             room: self.topic.to_owned(),
             after: None,
             limit: PEOPLE.len() as u64,
             user: Some(self.person.to_owned()),
         };
-        let result = self.call(call, Reply::participants).await;
+        let result = self.call(call, Response::participants).await;
         self.note(&("participants", result.as_ref().map(|page| page.count)))
             .await;
         match result {

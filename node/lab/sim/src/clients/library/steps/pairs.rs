@@ -17,7 +17,7 @@ use wiber_client::{
     GroupChanges, GroupSetup, NewJob, OnDuplicate, OnExhausted, Order, QUEUE_GROUP, QueueChanges, Rate,
     TopicAction, WorkError, WorkRefusal,
 };
-use wiber_protocol::settings::TopicPolicy;
+use wiber_protocol::settings::TopicSettings;
 
 use super::{PAUSE, handler::ACK_TIMEOUT_MS, is_expected_error};
 use crate::{
@@ -291,7 +291,7 @@ impl FeaturePairRun {
     }
 
     async fn limit_versions(&self) {
-        let (program, mut policy) = (&self.program, TopicPolicy::DEFAULT);
+        let (program, mut policy) = (&self.program, TopicSettings::DEFAULT);
         if self.limits_versions() {
             policy.keep_per_key = Some(program.dice.pick(&[1, 2, 3]));
             while !program

@@ -15,7 +15,7 @@ use wiber_protocol::{
     jobs::{JobCounts, JobList, queue_defaults},
     record::Record,
     rpc::PublishOutcome,
-    settings::{GroupPolicy, Retention, TopicPolicy},
+    settings::{GroupPolicy, Retention, TopicSettings},
     topic_op::TopicAction,
     upkeep::Upkeep,
     work_op::{WorkAction, WorkOp, WorkOutcome},
@@ -40,7 +40,7 @@ pub(super) struct Queues {
 struct Queue {
     records: Records,
     groups: BTreeMap<String, Jobs>,
-    settings: Option<TopicPolicy>,
+    settings: Option<TopicSettings>,
     /// `ids` maps the offset of every record to its id. `changes` contains the ids of the applied changes.
     ids: BTreeMap<u64, String>,
     changes: BTreeSet<String>,
@@ -195,7 +195,7 @@ impl Queue {
             WorkAction::Declare(changes) => {
                 step.world.count(Count::QueueDeclared);
                 if self.settings.is_none() && self.ids.is_empty() {
-                    self.settings.insert(TopicPolicy::DEFAULT).retention = Retention::Done;
+                    self.settings.insert(TopicSettings::DEFAULT).retention = Retention::Done;
                 }
                 if let (true, Some(settings), Some(ms)) =
                     (self.deletes_done(), &mut self.settings, changes.keep_done_ms)

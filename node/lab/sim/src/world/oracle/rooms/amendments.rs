@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_protocol::{
     chat::{
+        calls::{Action, Amendment, Window},
         data::Data,
         message::{self, Envelope, Event, EventKind, MessagePage, Reacted},
-        requests::{Action, Amendment, Window},
         rooms::Right,
     },
     record::Record,

@@ -4,7 +4,9 @@ use wiber_protocol::{
     chat::{
         conversation::{HEADER_SENDER, people_of},
         message::Event,
-        op::{ChatChange, ChatOp, ChatOutcome, HEADER_DELETED, HEADER_ERASED, HEADER_QUIET, OffsetRuns},
+        op::{
+            ChatChange, ChatOp, ChatOutcome, HEADER_DELETED, HEADER_ERASED, HEADER_QUIET, Notice, OffsetRuns,
+        },
         rooms::{Grant, GrantChange, Right, RoomChange, RoomEvent},
     },
     record::Record,
@@ -134,7 +136,9 @@ impl Channel {
             .transpose()?;
         match op {
             _ if amends.is_some() => {}
-            Some(&ChatOp::Delete { target, .. }) => match &record.extras().erasure {
+            Some(&ChatOp::Delete(Notice {
+                target, ref erasure, ..
+            })) => match erasure {
                 Some(erasure) => {
                     self.erase_messages(record, target, &erasure.earlier, queue == Queue::WithEvents)?;
                 }
@@ -212,14 +216,12 @@ impl Channel {
     fn apply(&mut self, world: &World, record: &Record, outcome: PublishOutcome, queue: Queue) -> Verdict {
         match (outcome, record.extras().chat_op.as_deref()) {
             (PublishOutcome::Published { offset, .. }, _) => {
-                if record.extras().erasure.is_some() {
+                if record.extras().erasure().is_some() {
                     world.count(Count::RoomsErasedAtOnce);
                 }
                 return self.store(record, offset, queue);
             }
-            (PublishOutcome::Chat(ChatOutcome::Changed(_)), _)
-                if let Some(update) = &record.extras().chat_update =>
-            {
+            (PublishOutcome::Chat(ChatOutcome::Changed(_)), Some(ChatOp::Update(update))) => {
                 return self.update(update);
             }
             (PublishOutcome::TopicChanged { .. } | PublishOutcome::Sweeping { .. }, _)
@@ -335,9 +337,7 @@ impl Rooms {
                 PublishOutcome::Chat(ChatOutcome::Changed(true)),
                 Some(ChatOp::Change(ChatChange::Pass(advance))),
             ) => self.advance(advance),
-            (PublishOutcome::Chat(ChatOutcome::Changed(true)), None)
-                if record.extras().chat_update.is_some() =>
-            {
+            (PublishOutcome::Chat(ChatOutcome::Changed(true)), Some(ChatOp::Update(_))) => {
                 self.begin_events();
             }
             (PublishOutcome::Chat(ChatOutcome::Outdated), _) => world.count(Count::RoomsSecondJobRefused),

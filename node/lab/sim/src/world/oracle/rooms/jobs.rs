@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 use wiber_protocol::{
     chat::{
+        calls::Action,
         op::{ANNOUNCEMENT_JOB, Advance, ChatOp, HEADER_QUIET},
-        requests::Action,
     },
     job::HEADER_JOB_NAME,
     record::Record,

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use wiber_protocol::{
     ids::LogId,
     record::{Delay, Extras, Record},
-    settings::TopicPolicy,
+    settings::TopicSettings,
     topic_op::{Discard, TopicAction},
 };
 
@@ -345,7 +345,7 @@ impl Topic {
     /// Returns whether the last of `records` fits into the topic after the others. Ignores `keep_per_key`, because the
     /// simulation never sets it on a topic that refuses new records when full.
     fn has_room(&self, records: &[&Record]) -> bool {
-        let TopicPolicy {
+        let TopicSettings {
             max_bytes,
             max_records,
             discard,

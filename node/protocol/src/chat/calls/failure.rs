@@ -1,12 +1,13 @@
 //! Why a request has failed.
 
-use crate::{chat::calls::Declined, codec::Compact, wire};
+use super::Declined;
+use crate::{codec::Compact, wire};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{line}")]
 pub struct Failure {
     pub cause: Cause,
-    /// The error as the line protocol gives it. It is for people and released types; programs decide by `cause`.
+    /// The error as the line protocol gives it. It is for people; programs decide by `cause`.
     pub line: String,
 }
 

@@ -1,9 +1,9 @@
 //! The request for an edit or a reaction.
 
+use super::Allowance;
 pub use crate::chat::message::Action;
 use crate::{
     chat::{
-        calls::Allowance,
         conversation::check_person,
         data::Data,
         message::{MAX_KEY_BYTES, Reacted},

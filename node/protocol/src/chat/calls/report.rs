@@ -1,7 +1,8 @@
 //! The request that reports a message.
 
+use super::Caller;
 use crate::{
-    chat::{calls::Caller, conversation::check_person, rooms::check_room},
+    chat::{conversation::check_person, rooms::check_room},
     line::{LineError, check_topic, words::ensure},
 };
 
