@@ -156,7 +156,7 @@ test('a plain group’s errors are counted by kind, and handled by job, kind and
   await dashboard.press('Publish again');
   await expect(jobs(page)).toContainText('Published as offset 151');
   expect((await (await request.get('/api/topics/charges/records?from=151')).json()).records).toMatchObject([{ text: 'mended', key: 'user-11' }]);
-  await dashboard.press('retry job 12');
+  await dashboard.press('redrive job 12');
   await expect(counts(page)).toHaveText(['12', '0', '20', '118', '0', '1', '0']);
   // Wait for the table of errors, which loads separately from the counts. The confirmation prompt takes its number from
   // that table.
@@ -166,7 +166,7 @@ test('a plain group’s errors are counted by kind, and handled by job, kind and
   await expect(jobs(page)).toContainText(/Really drop 13\sjobs with/);
   await dashboard.press('Yes, drop');
   await expect(kinds).toHaveCount(1);
-  await dashboard.press('retry all with “timeout for order #”');
+  await dashboard.press('redrive all with “timeout for order #”');
   await expect(counts(page)).toHaveText(['117', '0', '20', '0', '0', '14', '0']);
 
   await states(page).nth(2).click();

@@ -95,6 +95,7 @@ async fn serve_tcp_client(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<Clie
         strangers::await_first_byte(&stream, &clients.node).await;
     }
     let serve = async move |read, write, session: Session| {
+        Box::pin(session.await_first_switch()).await;
         if let Some(halves) = Box::pin(connection::serve(
             session.clone(),
             address,

@@ -14,6 +14,7 @@ use axum::extract::FromRef;
 use leptos::config::LeptosOptions;
 
 use wiber_app::PageFiles;
+use wiber_protocol::chat::calls::{Call, ForBackend};
 
 use crate::{cluster::Cluster, faults::ScenarioPlayer, messages::Messages, supervisor::Supervisor};
 
@@ -23,6 +24,15 @@ pub(crate) use self::{
     extract::{Arguments, PathOf, QueryOf, require_utf8},
     params::{FromParams, NoParams, Params, TextRule, from_params},
 };
+
+/// The path of a call's route, without the call's name.
+pub(crate) const CALLS_PATH: &str = "/api/chat/";
+
+/// Returns the call that a route's path names.
+pub(crate) fn call_at(path: &str) -> Option<(&'static Call, ForBackend)> {
+    let name = path.strip_prefix(CALLS_PATH)?;
+    Call::of_backend().find(|(call, _)| call.name == name)
+}
 
 /// A response extension for the audit log. The handler sets it to true if the request certainly changed nothing.
 #[derive(Clone, Copy)]

@@ -149,6 +149,14 @@ impl Session {
         drop(service.wait_for(|out| out.reason().is_some()).await);
     }
 
+    /// Waits briefly if the node knows a leader, but its log has no served format yet. A client that has just seen the
+    /// leader elected would otherwise be refused.
+    pub async fn await_first_switch(&self) {
+        if let Some(replica) = self.broker.replica.get() {
+            replica.await_switch_by_leader().await;
+        }
+    }
+
     /// Returns the cluster's time, in microseconds since 1970.
     pub fn now_us(&self) -> i64 {
         self.broker.stamper().moment().corrected_us

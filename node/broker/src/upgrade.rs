@@ -36,13 +36,22 @@ pub enum SwitchError {
 pub(crate) async fn run(replica: Arc<Replica>) {
     let mut applied = replica.watermarks.watch_applied();
     let is_switched = applied.wait_for(|_| replica.log_format.current() >= OLDEST_SERVED_FORMAT);
+    let before = replica.log.log().version();
+    let is_old = matches!(replica.format_obstacle(), Some(Unavailable::OutOfService(_)));
     tokio::select! {
         biased;
         // The wait cannot fail, because the sender lives as long as the replica.
         switched = is_switched => drop(switched),
         () = switch_while_leading(&replica) => return,
     }
+    if is_old {
+        log_switch(before, replica.log_format.current());
+    }
     replica.has_served_format.send_replace(true);
+}
+
+fn log_switch(before: u32, format: u32) {
+    tracing::info!(target: "storage", "switched from log format {before} to {format}: older versions can no longer open this cluster's data");
 }
 
 /// Returns when the engine stops.
@@ -72,6 +81,14 @@ impl Replica {
                  upgraded leader switches it by itself, so start all nodes with this version"
             ))
         })
+    }
+
+    /// Like [`Self::await_served_format`], but only for a moment, and only if there is a leader.
+    pub(crate) async fn await_switch_by_leader(&self) {
+        if !*self.has_served_format.borrow() && !matches!(self.leader(), Leader::Unknown) {
+            // After the timeout, the client gets the usual refusal.
+            drop(tokio::time::timeout(self.timings.read_index, self.await_served_format()).await);
+        }
     }
 
     /// Waits until [`Self::format_obstacle`] is gone.
@@ -107,6 +124,7 @@ impl Replica {
                 return Err(SwitchError::Blocked(obstacle.to_string()));
             }
             self.commit_switch(term, wanted.min(NEWEST_LOG_FORMAT)).await?;
+            log_switch(before, self.log_format.current());
         }
         Ok((before, self.log_format.current()))
     }
@@ -131,13 +149,9 @@ impl Replica {
         } else {
             self.state.read().cluster_limits()
         };
-        let is_new = self.is_new();
         let committing = self.log_format.commit(Upkeep::Format(format, limits), term);
         if tokio::time::timeout(COMMIT_TIMEOUT, committing).await != Ok(true) {
             return Err(SwitchError::NotLeading);
-        }
-        if !is_new {
-            tracing::info!(target: "storage", "switched from log format {before} to {format}: older versions can no longer open this cluster's data");
         }
         Ok(())
     }

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use wiber_protocol::line::{Command, InputLimits, LineError, Reply};
+use wiber_protocol::{
+    command::Command,
+    line::{InputLimits, LineError, Reply},
+};
 
 use crate::{
     Client, Inner, Publish, PublishError, Published,

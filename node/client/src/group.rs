@@ -20,8 +20,9 @@ use std::{collections::VecDeque, ops::RangeInclusive, sync::Arc, time::Duration}
 
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
-use wiber_protocol::line::{
-    Command, DEFAULT_IN_FLIGHT, LineError, Membership, RecordDetails, SubscribeCommand, SubscribeStart,
+use wiber_protocol::{
+    command::Command,
+    line::{DEFAULT_IN_FLIGHT, LineError, Membership, RecordDetails, SubscribeCommand, SubscribeStart},
 };
 
 pub use self::{

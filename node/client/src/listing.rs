@@ -1,8 +1,9 @@
 //! Lists the topics and the consumer groups.
 
 use bytes::Bytes;
-use wiber_protocol::line::{
-    Command, Consistency, GroupDetails, LineError, MAX_LISTED, Reply, TopicDetails, WorkReply,
+use wiber_protocol::{
+    command::Command,
+    line::{Consistency, GroupDetails, LineError, MAX_LISTED, Reply, TopicDetails, WorkReply},
 };
 
 use crate::{

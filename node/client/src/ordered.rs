@@ -13,7 +13,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout_at};
-use wiber_protocol::line::{Command, LineError, PublishCommand, check_topic};
+use wiber_protocol::{
+    command::Command,
+    line::{LineError, PublishCommand, check_topic},
+};
 
 use crate::{
     Client, Inner, Publish, PublishError,

@@ -12,9 +12,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 use wiber_protocol::{
+    command::Command,
     job::JobOptions,
     job_op::serial_at,
-    line::{Command, JobReply, JobWrite, LineError, PublishCommand, PublishOptions, Reply},
+    line::{JobReply, JobWrite, LineError, PublishCommand, PublishOptions, Reply},
     record::LARGEST_BODY_BYTES,
 };
 

@@ -5,9 +5,12 @@ mod metered;
 mod queues;
 
 use bytes::Bytes;
-use wiber_protocol::line::{
-    Command, Consistency, LineError, MAX_READ_BYTES, MAX_READ_RECORDS, ReadCommand, ReadSelect, ReadStart,
-    RecordDetails,
+use wiber_protocol::{
+    command::Command,
+    line::{
+        Consistency, LineError, MAX_READ_BYTES, MAX_READ_RECORDS, ReadCommand, ReadSelect, ReadStart,
+        RecordDetails,
+    },
 };
 
 pub(crate) use self::asking::ReadVerdict;

@@ -16,7 +16,8 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::{
-    line::{Command, Keys, LineError, RecordDetails, SubscribeCommand, SubscribeStart},
+    command::Command,
+    line::{Keys, LineError, RecordDetails, SubscribeCommand, SubscribeStart},
     pattern::Pattern,
 };
 

@@ -5,7 +5,10 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wiber_protocol::line::{Command, Reply, TopicCommand};
+use wiber_protocol::{
+    command::Command,
+    line::{Reply, TopicCommand},
+};
 
 use crate::{
     Client, DEFAULT_PUBLISH_DEADLINE, Inner, Setting, TopicAction, TopicSettings,

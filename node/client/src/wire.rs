@@ -11,8 +11,9 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use wiber_protocol::{
+    command::Command,
     denial,
-    line::{Command, Line, LineSplitter, MAX_ANSWER_LINE_BYTES, OriginLine},
+    line::{Line, LineSplitter, MAX_ANSWER_LINE_BYTES, OriginLine},
     revocation::ConnectionName,
 };
 

@@ -9,6 +9,7 @@ pub mod census;
 pub mod chat;
 pub mod clients;
 pub mod codec;
+pub mod command;
 pub mod config;
 #[cfg(feature = "dead-topic")]
 pub mod dead_topic;

@@ -1,6 +1,6 @@
 //! The client line protocol. A command is one line, and its reply is one or more lines.
 //!
-//! [`LineSplitter`] splits received bytes into lines. [`Command`] is a parsed command, and [`Reply`] is a reply line.
+//! [`LineSplitter`] splits received bytes into lines. [`crate::command::Command`] is a parsed command, and [`Reply`] is a reply line.
 //! [`RecordView`] is a record that is written as a `MSG`, `HISTORY` or `RECORD` line. Nodes and clients share this
 //! code, so both use the same format.
 //!
@@ -11,7 +11,7 @@ use std::{fmt, io::Write as _};
 
 use serde::{Deserialize, Serialize};
 
-mod command;
+pub(crate) mod command;
 mod error;
 pub(crate) mod headers;
 mod http;
@@ -29,9 +29,9 @@ mod work_reply;
 pub use command::gateway;
 pub(crate) use command::words;
 pub use command::{
-    Command, CommandError, Keys, Membership, PublishCommand, PublishError, PublishOptions, ReadCommand,
-    ReadSelect, ReadStart, ReceiptCommand, StopCommand, SubscribeCommand, SubscribeStart, TopicCommand,
-    WorkCommand, WorkRequest, check_group, check_headers, check_id, check_key, check_message, check_pattern,
+    CommandError, Keys, Membership, PublishCommand, PublishError, PublishOptions, ReadCommand, ReadSelect,
+    ReadStart, ReceiptCommand, StopCommand, SubscribeCommand, SubscribeStart, TopicCommand, WorkCommand,
+    WorkRequest, check_group, check_headers, check_id, check_key, check_message, check_pattern,
     check_setting, check_topic, decode_header, parse_seconds,
 };
 pub use command::{

@@ -74,9 +74,10 @@ impl Decoder {
     }
 }
 
-/// Converts a whole text, as [`Decoder`] does.
+/// Converts a whole text, as [`Decoder`] does, but keeps its byte order mark.
 pub fn to_utf8(bytes: &[u8]) -> Vec<u8> {
-    Decoder::default().decode(bytes, true)
+    let encoding = encoding_rs::Encoding::for_bom(bytes).map_or(encoding_rs::UTF_8, |(encoding, _)| encoding);
+    Decoder(encoding.new_decoder_without_bom_handling()).decode(bytes, true)
 }
 
 #[cfg(test)]
@@ -99,6 +100,6 @@ mod tests {
 
     #[test]
     fn a_broken_character_stays_invalid() {
-        assert_eq!(to_utf8(b"\xff\xfe\x01\xd8\n\0a"), b"\xff\n\xff");
+        assert_eq!(&to_utf8(b"\xff\xfe\x01\xd8\n\0a")[3..], b"\xff\n\xff");
     }
 }

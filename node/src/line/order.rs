@@ -12,8 +12,9 @@ use std::collections::VecDeque;
 
 use tokio::sync::watch;
 use wiber_protocol::{
+    command::Command,
     jobs::DeferScope,
-    line::{Command, JobRequest, StepRequest, TopicCommand, WorkCommand, WorkRequest},
+    line::{JobRequest, StepRequest, TopicCommand, WorkCommand, WorkRequest},
     topic_op::TopicAction,
     work::receipt_offset,
     work_op::Verdict,

@@ -24,8 +24,9 @@ use wiber_broker::{
 use wiber_protocol::{
     chat::{list_lines::ConversationCommand, people::PeopleCommand},
     clients::MAX_LISTED_SUBSCRIPTIONS,
+    command::Command,
     gateway::Refusing,
-    line::{Command, GroupDetails, JobRequest, JobsCommand, Reply, ScheduleCommand, TopicDetails, WorkReply},
+    line::{GroupDetails, JobRequest, JobsCommand, Reply, ScheduleCommand, TopicDetails, WorkReply},
     pattern::Pattern,
     position::PositionCommand,
     revocation::ConnectionName,

@@ -62,8 +62,7 @@ mutants! {
     /// No disk space is reserved for consuming the messages of work queues.
     NoRoomToConsume,
     /// On a full disk, the leader stops advancing the replicated clock, so the rate limits, retries and deadlines of
-    /// queues stall.
-    /// Only `--full-queue` detects this.
+    /// queues stall. Only a test in `full_disks.rs` detects this.
     FullDiskStopsClock,
     /// If the disk is too full to store a job's result, the job does not end until space is freed.
     /// Only `--full-queue` detects this.

@@ -165,7 +165,7 @@ impl Topic {
     ///
     /// A recreated topic gets a new namespace, even if the state has forgotten the deleted topic. So ids that were sent
     /// to the deleted topic do not count as duplicates.
-    pub(super) fn id_scope(&self) -> u64 {
+    pub fn id_scope(&self) -> u64 {
         self.created_index.rotate_left(24) ^ self.generation()
     }
 

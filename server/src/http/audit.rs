@@ -21,8 +21,7 @@ use wiber_api::role::UserRole;
 use wiber_protocol::chat::calls::Role;
 use wiber_telemetry::audit::{Actor, Audit, Entry, Outcome, PERIOD, format_fields, format_json_fields};
 
-use super::chat::call_at;
-use crate::openapi::Route;
+use crate::{openapi::Route, request::call_at};
 
 /// The paths that are not audited, because a POST to them is routine traffic: a publish, a read, a login, or an answer
 /// or signal for a job.

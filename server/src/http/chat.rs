@@ -16,10 +16,9 @@ use wiber_protocol::chat::calls::{Call, ForBackend, Role};
 use super::{body::RawBody, rooms::change_error};
 use crate::{
     openapi::{Describe, Operation, Routes, Section},
-    request::{ApiError, Arguments, GatewayState, IsRoutine, NoParams, Params, QueryOf},
+    request::{ApiError, Arguments, CALLS_PATH, GatewayState, IsRoutine, NoParams, Params, QueryOf, call_at},
 };
 
-const PATH_PREFIX: &str = "/api/chat/";
 /// The calls for which the reference recommends another route.
 const USUAL_ROUTES: [(&str, &str); 6] = [
     ("messages", "GET /api/chat/messages"),
@@ -32,7 +31,7 @@ const USUAL_ROUTES: [(&str, &str); 6] = [
 
 pub(super) fn routes() -> Routes<GatewayState> {
     Call::of_backend().fold(Routes::new(Section::Messages), |routes, (call, rules)| {
-        let request = format!("POST {PATH_PREFIX}{}", call.name);
+        let request = format!("POST {CALLS_PATH}{}", call.name);
         let schema = (call.arguments)(&mut SchemaGenerator::default());
         let properties = schema.get("properties").and_then(|all| all.as_object());
         let keys: Vec<String> = properties
@@ -54,16 +53,10 @@ pub(super) fn routes() -> Routes<GatewayState> {
             .summary(rules.operation, rules.summary)
             .errors(&[404, 409, 504, 507]);
         match USUAL_ROUTES.iter().find(|(name, _)| *name == call.name) {
-            Some((_, usual)) => routes.function(None).other_way_of(usual),
+            Some((_, usual)) => routes.other_way_of(usual),
             None => routes,
         }
     })
-}
-
-/// Returns the call that a route's path names.
-pub(super) fn call_at(path: &str) -> Option<(&'static Call, ForBackend)> {
-    let name = path.strip_prefix(PATH_PREFIX)?;
-    Call::of_backend().find(|(call, _)| call.name == name)
 }
 
 async fn serve(

@@ -84,7 +84,7 @@ fn text(size_bytes: usize) -> impl Iterator<Item = u8> {
 
 #[cfg(test)]
 mod tests {
-    use wiber_protocol::line::Command;
+    use wiber_protocol::command::Command;
 
     use super::*;
 

@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use serde_json::json;
 use wiber_client::{Client, TopicAction, TopicChange, TopicError};
-use wiber_protocol::line::{Command, TopicCommand};
+use wiber_protocol::{command::Command, line::TopicCommand};
 
 use crate::{
     end::Interrupt,

@@ -6,7 +6,10 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use tokio::time::Instant;
-use wiber_protocol::line::{Command, LineError, Reply};
+use wiber_protocol::{
+    command::Command,
+    line::{LineError, Reply},
+};
 
 use super::{MemberHandle, deliveries::Outdated};
 use crate::{

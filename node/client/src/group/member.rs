@@ -10,11 +10,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::{
+    command::Command,
     config::NodeSpec,
     denial,
     line::{
-        Command, Ended, JobRequest, RecordDetails, Reply, StopCommand, SubscribeStart, WorkCommand,
-        WorkReply, WorkRequest,
+        Ended, JobRequest, RecordDetails, Reply, StopCommand, SubscribeStart, WorkCommand, WorkReply,
+        WorkRequest,
     },
 };
 

@@ -14,8 +14,9 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use tokio::time::Instant;
 use wiber_protocol::{
+    command::Command,
     jobs::DeferScope,
-    line::{Command, ReceiptCommand, Reply, WorkCommand, WorkRefusal, WorkReply, WorkRequest},
+    line::{ReceiptCommand, Reply, WorkCommand, WorkRefusal, WorkReply, WorkRequest},
     work::{GroupConfig, LastAnswer},
     work_op::Verdict,
 };

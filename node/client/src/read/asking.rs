@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
-use wiber_protocol::line::{Command, Consistency, OriginLine, Reply};
+use wiber_protocol::{
+    command::Command,
+    line::{Consistency, OriginLine, Reply},
+};
 
 use super::{Read, ReadError, ReadFrom};
 use crate::{

@@ -3,8 +3,9 @@
 
 use futures_util::future::try_join_all;
 use wiber_protocol::{
+    command::Command,
     jobs::QUEUE_GROUP,
-    line::{Command, Consistency, Reply},
+    line::{Consistency, Reply},
 };
 
 use super::{Read, ReadError, ReadFrom};

@@ -14,8 +14,9 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 use wiber_protocol::{
+    command::Command,
     denial,
-    line::{Command, Ended, Keys, OriginLine, RecordDetails, Reply, SubscribeCommand, SubscribeStart},
+    line::{Ended, Keys, OriginLine, RecordDetails, Reply, SubscribeCommand, SubscribeStart},
     pattern::Pattern,
 };
 

@@ -11,8 +11,9 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
 };
-use wiber_protocol::line::{
-    Command, Consistency, OriginLine, ReadCommand, ReadStart, Reply, SubscribeCommand, SubscribeStart,
+use wiber_protocol::{
+    command::Command,
+    line::{Consistency, OriginLine, ReadCommand, ReadStart, Reply, SubscribeCommand, SubscribeStart},
 };
 
 use super::{EndError, TopicEnd};

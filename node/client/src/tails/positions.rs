@@ -10,8 +10,9 @@ use std::{
 };
 
 use tokio::time::Instant;
-use wiber_protocol::line::{
-    Command, Ended, OriginLine, RecordDetails, Reply, SubscribeCommand, SubscribeStart,
+use wiber_protocol::{
+    command::Command,
+    line::{Ended, OriginLine, RecordDetails, Reply, SubscribeCommand, SubscribeStart},
 };
 
 use super::{TailEvent, TopicEnd};

@@ -12,7 +12,7 @@ const PAUSE_COMMAND: &str = "PAUSE t g";
 
 async fn two_nodes() -> [FakeNode; 2] {
     let nodes = [FakeNode::start("n1").await, FakeNode::start("n2").await];
-    nodes.iter().for_each(FakeNode::accept_connection_names);
+    nodes.iter().for_each(FakeNode::show_revocations);
     nodes
 }
 

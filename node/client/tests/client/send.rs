@@ -103,22 +103,15 @@ async fn a_learned_address_of_another_cluster_is_not_used() {
 }
 
 #[tokio::test]
-async fn a_client_connects_to_an_older_or_starting_node_but_not_to_an_http_port() {
+async fn a_client_connects_to_a_starting_node_but_not_to_an_http_port() {
     for (answer, is_node) in [
-        ("ERR unknown", true),
         ("ERR unavailable starting", true),
         ("HTTP/1.1 400 Bad Request", false),
     ] {
         let node = FakeNode::start("n1").await;
         let address = format!("127.0.0.1:{}", node.spec.port);
         node.greet_with(answer);
-        let (client, ()) = tokio::join!(wiber_client::Client::connect_with(address, options()), async {
-            if answer == "ERR unknown" {
-                let mut conn = node.accept().await;
-                conn.expect("NODES").await;
-                conn.send(answer).await;
-            }
-        });
+        let client = wiber_client::Client::connect_with(address, options()).await;
         assert_eq!(client.is_ok(), is_node, "{answer}");
     }
 }

@@ -177,10 +177,7 @@ async fn a_pattern_continues_after_the_last_lamport_time() {
         conn.expect("SUBSCRIBE a.* --after 9").await;
         conn.send("ENDED a.* offset_out_of_range 20 30").await;
         conn.expect("SUBSCRIBE a.* --after 9 --kept").await;
-        conn.send("ERR usage: SUBSCRIBE <topic> of the first release")
-            .await;
-        conn.expect("SUBSCRIBE a.* --after 20").await;
-        conn.send(&format!("OK subscribed a.* after 20\n{}", record("a.z", 21)))
+        conn.send(&format!("OK subscribed a.* after 9\n{}", record("a.z", 21)))
             .await;
         conn.send("ENDED a.* offset_out_of_range 40 50").await;
         conn.expect("SUBSCRIBE a.* --after 21 --kept").await;
@@ -203,7 +200,7 @@ async fn a_pattern_continues_after_the_last_lamport_time() {
             to: 20,
         };
         assert_eq!(within_timeout(subscription.next()).await, skipped);
-        assert_eq!(within_timeout(subscription.next()).await, after("n1", 20));
+        assert_eq!(within_timeout(subscription.next()).await, after("n1", 9));
         expect_record(&mut subscription, 21).await;
         let skipped = SubscriptionEvent::Skipped {
             from: Some(21),

@@ -46,12 +46,10 @@ pub(crate) fn options() -> ClientOptions {
 
 pub(crate) struct FakeNode {
     pub(crate) spec: NodeSpec,
-    /// The answer to the first `NODES` of each connection. The default is `ERR unknown`, which imitates a node of the
-    /// first release.
+    /// The answer to the first `NODES` of each connection. The default is `ERR unknown`, which names no cluster.
     greeting: watch::Sender<String>,
-    /// Whether the node accepts connection names (`CONNECTION`). False by default, which imitates a node too old for
-    /// that command.
-    takes_names: Arc<AtomicBool>,
+    /// Whether the test sees and answers `REVOKE`. Otherwise the node confirms it by itself.
+    shows_revocations: Arc<AtomicBool>,
     /// The connections that wait for `accept`. A connection is added once the client sends a command after the
     /// greeting.
     connections: Mutex<mpsc::Receiver<NodeConnection>>,
@@ -69,13 +67,18 @@ impl FakeNode {
         };
         let (greeting, answer) = watch::channel("ERR unknown".to_owned());
         let (used, connections) = mpsc::channel(1);
-        let takes_names = Arc::<AtomicBool>::default();
+        let shows_revocations = Arc::<AtomicBool>::default();
         Self {
             spec,
             greeting,
-            takes_names: takes_names.clone(),
+            shows_revocations: shows_revocations.clone(),
             connections: Mutex::new(connections),
-            _listening: AbortOnDropHandle::new(tokio::spawn(listen(listener, answer, takes_names, used))),
+            _listening: AbortOnDropHandle::new(tokio::spawn(listen(
+                listener,
+                answer,
+                shows_revocations,
+                used,
+            ))),
         }
     }
 
@@ -83,8 +86,8 @@ impl FakeNode {
         self.greeting.send_replace(answer.to_owned());
     }
 
-    pub(crate) fn accept_connection_names(&self) {
-        self.takes_names.store(true, Relaxed);
+    pub(crate) fn show_revocations(&self) {
+        self.shows_revocations.store(true, Relaxed);
     }
 
     /// Accepts the next connection that the client uses for a command.
@@ -103,13 +106,13 @@ impl FakeNode {
 async fn listen(
     listener: TcpListener,
     answer: watch::Receiver<String>,
-    takes_names: Arc<AtomicBool>,
+    shows_revocations: Arc<AtomicBool>,
     used: mpsc::Sender<NodeConnection>,
 ) {
     let mut greetings = JoinSet::new();
     loop {
         let (stream, _) = listener.accept().await.expect("a connection");
-        let (answer, takes_names, used) = (answer.clone(), takes_names.clone(), used.clone());
+        let (answer, shows_revocations, used) = (answer.clone(), shows_revocations.clone(), used.clone());
         greetings.spawn(async move {
             let mut stream = BufReader::new(stream);
             let mut line = String::new();
@@ -126,15 +129,21 @@ async fn listen(
             if stream.fill_buf().await.ok()?.starts_with(b"CONNECTION ") {
                 stream.read_line(&mut name).await.ok()?;
                 name = name["CONNECTION ".len()..].trim_end().to_owned();
-                let answer = if takes_names.load(Relaxed) {
-                    "OK named true\n"
-                } else {
-                    "ERR unknown\n"
-                };
-                stream.write_all(answer.as_bytes()).await.ok()?;
+                stream.write_all(b"OK named true\n").await.ok()?;
             }
-            stream.fill_buf().await.ok()?.first()?;
-            used.send(NodeConnection { stream, name }).await.ok()
+            let confirms_revocations = !shows_revocations.load(Relaxed);
+            while stream.fill_buf().await.ok()?.starts_with(b"REVOKE ") && confirms_revocations {
+                stream.read_line(&mut line).await.ok()?;
+                stream.write_all(b"OK revoked true\n").await.ok()?;
+            }
+            stream.buffer().first()?;
+            used.send(NodeConnection {
+                stream,
+                name,
+                confirms_revocations,
+            })
+            .await
+            .ok()
         });
     }
 }
@@ -176,17 +185,23 @@ pub(crate) struct NodeConnection {
     stream: BufReader<TcpStream>,
     /// The name that the client has given the connection, or an empty string.
     pub(crate) name: String,
+    confirms_revocations: bool,
 }
 
 impl NodeConnection {
     /// Receives the next line; `None` after the connection was closed.
     pub(crate) async fn receive(&mut self) -> Option<String> {
-        let mut line = String::new();
-        within_timeout(self.stream.read_line(&mut line))
-            .await
-            .ok()
-            .filter(|count| *count > 0)?;
-        Some(line.strip_suffix('\n').expect("a whole line").to_owned())
+        loop {
+            let mut line = String::new();
+            within_timeout(self.stream.read_line(&mut line))
+                .await
+                .ok()
+                .filter(|count| *count > 0)?;
+            if !(self.confirms_revocations && line.starts_with("REVOKE ")) {
+                return Some(line.strip_suffix('\n').expect("a whole line").to_owned());
+            }
+            self.send("OK revoked true").await;
+        }
     }
 
     pub(crate) async fn expect(&mut self, line: &str) {

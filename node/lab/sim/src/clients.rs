@@ -39,7 +39,7 @@ use crate::{
     process::SimProcess, world::World,
 };
 
-pub const TOPICS: [&str; 3] = ["in.alpha", "in.beta", "out.gamma"];
+pub use crate::topic_names::TOPICS;
 
 /// The patterns to which clients subscribe: one for some of the topics, and one for all.
 const PATTERNS: [&str; 2] = ["in.*", ">"];

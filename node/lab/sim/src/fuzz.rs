@@ -14,7 +14,8 @@ use tokio::{
     time::timeout,
 };
 use wiber_protocol::{
-    line::{Command, MAX_LINE_BYTES, looks_like_http},
+    command::Command,
+    line::{MAX_LINE_BYTES, looks_like_http},
     record::MAX_BODY_BYTES,
 };
 

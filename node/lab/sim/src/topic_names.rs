@@ -61,3 +61,5 @@ pub(crate) const SCHEDULED_QUEUES: [&str; 2] = ["cron.a", "cron.b"];
 pub(crate) const CALL_COUNTER_TOPIC: &str = "once.calls";
 /// Begins the names of the rooms that are imported. Their client compares each with its export.
 pub(crate) const MOVED_PREFIX: &str = "moved.";
+
+pub const TOPICS: [&str; 3] = ["in.alpha", "in.beta", "out.gamma"];

@@ -8,6 +8,7 @@ mod properties;
 mod topics;
 
 use super::*;
+use crate::command::Command;
 use crate::record::{MAX_BODY_BYTES, MAX_ID_BYTES, MAX_TOPIC_BYTES};
 
 fn parse(line: &str) -> Result<Command<'_>, CommandError> {

@@ -284,7 +284,7 @@ fn the_bytes_of_the_frames_do_not_change() {
         .into_iter()
         .filter(|body| !is_later(body))
         .flat_map(|body| Frame { header, body }.encode());
-    assert_eq!(crc32c::crc32c(&frames.collect::<Vec<_>>()), 3_733_559_298);
+    assert_eq!(crc32c::crc32c(&frames.collect::<Vec<_>>()), 1_011_362_391);
 }
 
 #[test]

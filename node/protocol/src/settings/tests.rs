@@ -5,7 +5,8 @@ use proptest::{collection::vec, prelude::*, sample::select};
 use super::*;
 use crate::{
     codec::Wire as _,
-    line::{Command, SubscribeStart, TopicCommand, WorkCommand, WorkRequest},
+    command::Command,
+    line::{SubscribeStart, TopicCommand, WorkCommand, WorkRequest},
     record::Extras,
     stream_op::ConsumerDefinition,
     topic_op::{Discard, Setting, TopicAction, TopicSettings},

@@ -89,7 +89,6 @@ fn every_sample_follows_the_type_line_of_its_metric() {
         "wiber_log_scrubbed_bytes_total 4\n",
         "wiber_log_tail_in_doubt 0\n",
         "wiber_peer_rtt_seconds{peer=\"n2\"} 0.00025\n",
-        "wiber_peer_rtt_ms{peer=\"n2\"} 0.25\n",
         "wiber_topic_high_watermark{topic=\"a\\\"b\\\\c\\nd\"} 3\n",
         "wiber_group_lag{topic=\"t\",group=\"g\"} 5\n",
         "wiber_group_dead_letters_total{topic=\"t\",group=\"g\"} 0\n",

@@ -4,9 +4,10 @@
 use bytes::Bytes;
 use wiber_broker::{Key, Message, WriteError};
 use wiber_protocol::{
+    command::Command,
     group_op::{GroupAction, GroupOp},
     line::{
-        Command, CommandError, ConnectionCommand, Line, LineError, LineSplitter, PublishError, TopicCommand,
+        CommandError, ConnectionCommand, Line, LineError, LineSplitter, PublishError, TopicCommand,
         WorkCommand, WorkReply, WorkRequest, looks_like_http,
     },
     topic_op::TopicAction,

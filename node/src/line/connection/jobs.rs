@@ -3,11 +3,12 @@
 
 use wiber_broker::Finish;
 use wiber_protocol::{
+    command::Command,
     job::Stepped,
     jobs::QUEUE_GROUP,
     line::{
-        Command, DoneCommand, JobReply, JobWrite, LineError, LineSplitter, PublishCommand, PublishError,
-        StepCommand, WorkCommand, WorkRequest,
+        DoneCommand, JobReply, JobWrite, LineError, LineSplitter, PublishCommand, PublishError, StepCommand,
+        WorkCommand, WorkRequest,
     },
     work_op::Verdict,
 };

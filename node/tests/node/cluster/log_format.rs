@@ -30,7 +30,7 @@ fn an_old_log_is_not_served_before_its_switch_which_needs_only_a_majority() {
     for command in ["READ jobs --from 1 --local", "TOPICS", "FORMAT"] {
         cluster.await_answer(0, command, &format!("ERR unavailable {reason}"));
     }
-    let (code, text) = cluster.get(0, "/ready").expect("an answer");
+    let (code, text) = cluster.get(0, "/readyz").expect("an answer");
     assert!(code == 503 && text.contains(&reason), "{code} {text}");
 
     cluster.start_node(1);

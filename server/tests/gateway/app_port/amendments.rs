@@ -183,6 +183,42 @@ fn the_backend_shows_a_conversation_only_to_its_two_people() {
 }
 
 #[test]
+fn a_call_over_http_answers_as_its_rest_route_does() {
+    let rig = Rig::new(&[]);
+    rig.publish("dm:ada:bob", "ada: hi");
+    rig.backend_request("PUT", "/api/users/bob/blocks/max", "");
+    rig.backend_request(
+        "POST",
+        "/api/chat/set_room",
+        r#"{"room":"lunch","data":{"title":"Lunch"}}"#,
+    );
+    for (call, arguments, route) in [
+        (
+            "messages",
+            r#"{"channel":"dm:ada:bob"}"#,
+            "/api/chat/messages?channel=dm:ada:bob",
+        ),
+        ("blocks", r#"{"user":"bob"}"#, "/api/users/bob/blocks"),
+        ("room", r#"{"room":"lunch"}"#, "/api/rooms/lunch"),
+        ("unread_total", r#"{"user":"bob"}"#, "/api/users/bob/unread_total"),
+        ("export", r#"{"user":"bob"}"#, "/api/chat/export?user=bob"),
+    ] {
+        let answer = rig.backend_request("POST", &format!("/api/chat/{call}"), arguments);
+        assert_eq!(answer, rig.home.get(route).json(), "{call}");
+    }
+    assert_eq!(rig.home.get("/api/rooms/lunch").json()["data"]["title"], "Lunch");
+    for (arguments, cause) in [
+        ("{}", "`user`"),
+        (r#"{"user":7}"#, "user: invalid type"),
+        (r#"{"name":"bob"}"#, "`name`"),
+    ] {
+        let answer = send_request(rig.home.port, "POST", "/api/chat/blocks", &[], arguments);
+        assert_eq!(answer.status, 422);
+        assert!(answer.text().contains(cause), "{}", answer.text());
+    }
+}
+
+#[test]
 fn a_purged_reaction_cannot_be_the_first_copy_of_a_message() {
     let rig = Rig::new(&[]);
     let [mut ada, mut bob] = ["ada", "bob"].map(|name| join(&rig, name));

@@ -5,7 +5,10 @@ use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::TcpStream,
 };
-use wiber_protocol::line::{Command, CommandError, LineError, Reply};
+use wiber_protocol::{
+    command::Command,
+    line::{ConnectionCommand, JobRequest, Reply},
+};
 
 use super::Node;
 
@@ -18,25 +21,8 @@ impl Node {
             if line == "CHANNELS\n" {
                 return stream.write_all(b"ERR unknown\n").await;
             }
-            // Refuse `--deletions`, like a node before 0.4.0. The gateway must then subscribe again without this
-            // option.
-            if line.contains(" --deletions") {
-                stream
-                    .write_all(b"ERR usage: SUBSCRIBE <topic> [--start]\n")
-                    .await?;
-                line.clear();
-                continue;
-            }
-            let command = match Command::parse(line.trim_end().as_bytes()) {
-                Ok(command) => command,
-                // Refuse the newer verbs, such as `CONNECTION` and `POSITION`, like a node of an earlier release.
-                Err(CommandError::Line(LineError::Unknown)) => {
-                    stream.write_all(b"ERR unknown\n").await?;
-                    line.clear();
-                    continue;
-                }
-                Err(error) => panic!("the gateway has sent the invalid line {line:?}: {error:?}"),
-            };
+            let command = Command::parse(line.trim_end().as_bytes())
+                .unwrap_or_else(|error| panic!("the gateway has sent the invalid line {line:?}: {error:?}"));
             if let Command::Publish(publish) = &command {
                 // Read one extra byte for the newline after the body.
                 let mut body = vec![0; usize::try_from(publish.body_bytes).unwrap() + 1];
@@ -53,9 +39,11 @@ impl Node {
             Command::Subscribe(_) if self.has_control_file("subscribed") => {
                 return std::fs::read(self.folder.join("subscribed")).unwrap();
             }
+            Command::Job(request) if **request == JobRequest::Format => return b"OK format 8\n".to_vec(),
+            Command::Connection(ConnectionCommand::Name(_)) => return b"OK named true\n".to_vec(),
+            Command::Connection(ConnectionCommand::Revoke(_)) => return b"OK revoked true\n".to_vec(),
             Command::Ping => Reply::Pong,
-            // Refuse the command, like a node of the first release.
-            Command::Nodes => Reply::Refused { text: "unknown" },
+            Command::Nodes | Command::Position(_) | Command::Calls => Reply::Refused { text: "unknown" },
             Command::Pub { .. } | Command::Publish(_) if self.has_control_file("unheard") => {
                 Reply::TimeoutWaitingCommit
             }

@@ -9,8 +9,9 @@ use std::{pin::pin, sync::Mutex, time::Duration};
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep_until, timeout};
 use wiber_protocol::{
+    command::Command,
     group_op::nats_consumer,
-    line::{Command, JobRequest, RecordDetails, WorkCommand, WorkReply, WorkRequest},
+    line::{JobRequest, RecordDetails, WorkCommand, WorkReply, WorkRequest},
     work::{Letters, Settled},
 };
 

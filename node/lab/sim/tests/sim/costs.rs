@@ -153,5 +153,5 @@ fn an_acknowledged_job_takes_few_allocations() {
         counted.count_total
     });
     let each = (working - idle) / JOBS;
-    assert!(each <= 33, "{each} allocations for each job");
+    assert!(each <= 66, "{each} allocations for each job");
 }

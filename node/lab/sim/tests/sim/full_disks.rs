@@ -35,6 +35,43 @@ fn leader(cluster: &Cluster) -> usize {
 }
 
 #[test]
+fn a_job_is_retried_in_time_although_nothing_else_is_written() {
+    for mutant in [None, Some(Mutant::FullDiskStopsClock)] {
+        let outcome = with_healthy_cluster(0, 1, async |cluster| {
+            set_active_mutant(mutant);
+            assert!(ask(cluster, 0, "QUEUE q").await.starts_with("OK "));
+            assert!(ask(cluster, 0, "PUB q job").await.starts_with("OK "));
+            let mut worker = Wire::connect(cluster, 0).expect("a node that listens");
+            worker.send("WORK q workers").await;
+            let receipt = next_receipt(&mut worker).await.expect("a job");
+            cluster.hosts[0].set_free_bytes(Some(0));
+            let filler = format!("PUB filler {}", "x".repeat(4_000));
+            // The node frees some space after the first refusal.
+            for _ in 0..3 {
+                while ask(cluster, 0, &filler).await.starts_with("OK ") {}
+                sleep(Duration::from_secs(2)).await;
+            }
+            worker
+                .send(&format!("NACK q workers --receipt {receipt} --delay 8000"))
+                .await;
+            assert_eq!(next_receipt(&mut worker).await.is_some(), mutant.is_none());
+        });
+        assert_eq!(outcome.failure, None);
+    }
+}
+
+/// Returns the receipt of a worker's next job, if that comes in time.
+async fn next_receipt(worker: &mut Wire) -> Option<String> {
+    loop {
+        let line = worker.read_line(HANDOVER_TIME).await?;
+        if let Some((_, rest)) = line.split_once(r#""receipt":""#) {
+            return Some(rest.split_once('"')?.0.to_owned());
+        }
+        assert!(line.starts_with("OK "), "{line}");
+    }
+}
+
+#[test]
 fn a_replaced_leader_that_cannot_save_the_new_term_sends_its_clients_away() {
     let with = |mutant| {
         let outcome = with_healthy_cluster(0, 3, async |cluster| {

@@ -130,7 +130,7 @@ fn a_full_disk_does_not_use_up_the_attempts_of_a_job() {
         cluster.hosts[0].set_free_bytes(None);
         tokio::time::sleep(Duration::from_secs(3)).await;
         let job = ask(&mut wire, "PULL t g").await;
-        assert!(job.contains(r#""delivery":3"#), "{job}");
+        assert!(job.contains(r#""delivery":1"#), "{job}");
     });
     assert_eq!(outcome.failure, None);
 }
@@ -217,6 +217,8 @@ fn finding_a_time_takes_few_reads_in_a_log_of_any_length() {
         publish(&mut wire, SHORT_LOG_RECORDS).await;
         let few = most_reads(cluster).await;
         publish(&mut wire, SHORT_LOG_RECORDS * (LONG_LOG_FACTOR - 1)).await;
+        // Otherwise the reads for the locators of the new records would count, too.
+        tokio::time::sleep(Duration::from_secs(20)).await;
         let many = most_reads(cluster).await;
         // A search may need two more steps each time the log doubles.
         let steps = 2 * u64::from(LONG_LOG_FACTOR.ilog2());

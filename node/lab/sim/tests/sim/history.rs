@@ -52,7 +52,7 @@ fn old_messages_take_no_spans() {
         cluster.hosts[0].end_process(ProcessEnd::Kill);
         sleep(SETTLING_TIME).await;
         assert_eq!(spans(), CONVERSATIONS);
-        assert_eq!(ask(cluster, "READ dm:a7:b --last 100", 1).await.len(), 40 + 1);
+        assert_eq!(ask(cluster, "READ dm:a7:b --last 100", 1).await.len(), 20 + 1);
     });
     assert_eq!(outcome.failure, None);
 }

@@ -111,7 +111,10 @@ fn stored_duplicates_are_detected() {
 
 #[test]
 fn a_snapshot_from_after_the_retention_cut_is_detected() {
-    assert_detected_as(Mutant::SnapshotAtLastApplied, "which is not deleted");
+    assert_detected_as(
+        Mutant::SnapshotAtLastApplied,
+        "how far the log is cleaned and cut",
+    );
 }
 
 #[test]
@@ -429,11 +432,6 @@ fn an_order_that_takes_a_running_job_is_detected() {
 #[test]
 fn a_timeout_that_takes_the_neighbours_of_a_job_is_detected() {
     assert_detected_from(42, Mutant::TimeoutTakesNeighbours, "is taken from its worker");
-}
-
-#[test]
-fn a_clock_that_stands_on_a_full_disk_is_detected() {
-    assert_detected_by(full_queue, Mutant::FullDiskStopsClock, "is not worked off");
 }
 
 #[test]

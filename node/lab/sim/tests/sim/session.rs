@@ -143,7 +143,7 @@ fn a_login_without_the_right_is_refused_each_kind_of_call() {
                 );
                 for call in calls_of_ada() {
                     let is_allowed = may_read && (publish == ">" || !matches!(call, Request::Send(_)));
-                    let error = calls.serve(call.clone().into(), &mut 0).await.err();
+                    let error = calls.serve(call.clone(), &mut 0).await.err();
                     let is_forbidden = error
                         .as_ref()
                         .map(|error| format!("{error:?}").contains("Forbidden"));

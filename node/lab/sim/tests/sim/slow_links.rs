@@ -149,7 +149,8 @@ fn a_slow_follower_gets_a_snapshot_and_does_not_fill_the_leaders_disk() {
             cluster.network.slow_down(SLOW_NODE, BYTES_PER_MBIT);
             publish(cluster, 50, 200_000).await;
             let leader = cluster.hosts[0].replica().expect("a running node");
-            if !until(|| leader.log().stats().bytes < 1_000_000, CATCH_UP_TIMEOUT).await {
+            // The entries that are on their way must arrive first. All entries would take 80 s.
+            if !until(|| leader.log().stats().bytes < 1_000_000, 2 * CATCH_UP_TIMEOUT).await {
                 return cluster.world.fail(KEPT_ENTRIES_FAILURE.to_owned());
             }
             assert!(

@@ -62,15 +62,7 @@ fn read_tree<'a>(text: &'a str, prefix: &[String], found: &mut Vec<(Segments, St
 
 /// Reads the module in `file` and its submodules, except test-only submodules.
 fn read_module(file: &Path, folder: &Path, module: Segments, modules: &mut Modules) {
-    let mut code = code_without_tests(file);
-    // The re-exports that keep released paths are no dependencies.
-    while let Some(start) = code
-        .find("pub use crate::chat::{")
-        .filter(|_| !module.starts_with(&["chat".to_owned()]))
-    {
-        let length = code[start..].find(';').expect("a statement has an end");
-        code.replace_range(start..=start + length, "");
-    }
+    let code = code_without_tests(file);
     for (at, word) in code.match_indices("mod ") {
         let (name, rest) = first_word(&code[at + word.len()..]);
         let child = folder.join(name).with_extension("rs");

@@ -190,7 +190,8 @@ fn knows_old_format(line: &str, old_names: &[&str]) -> bool {
     let names_format = words
         .iter()
         .any(|word| word.ends_with("log_format") || *word == "format")
-        && !line.contains("format!");
+        && !line.contains("format!")
+        && !line.contains(".format(");
     let has_old_number = words.iter().any(|word| matches!(word.parse(), Ok(1..8_u32)));
     words
         .iter()

@@ -1,10 +1,10 @@
 //! The publish commands. The message of a `PUB` is the rest of its line. The message of a `PUBLISH` follows its line.
 
 use super::{
-    Command, PublishOptions, USAGE_BATCH, USAGE_PUB, USAGE_PUBLISH,
+    PublishOptions, USAGE_BATCH, USAGE_PUB, USAGE_PUBLISH,
     words::{
-        check_id, check_message, check_topic, ensure, expect_no_more_words, next_word, parse_number,
-        push_option, push_words, take_id, take_number, take_topic, take_word,
+        check_id, check_message, check_topic, ensure, next_word, parse_number, push_option, push_words,
+        take_id, take_number, take_word,
     },
 };
 use crate::line::{
@@ -38,7 +38,7 @@ pub struct PublishError {
 
 impl<'a> PublishCommand<'a> {
     /// Parses the arguments after the verb.
-    pub(super) fn parse(rest: &'a str) -> Result<Self, PublishError> {
+    pub(crate) fn parse(rest: &'a str) -> Result<Self, PublishError> {
         parse_body_command(rest, USAGE_PUBLISH, |topic, body_bytes, rest| {
             Self::parse_options(topic, body_bytes, rest, PublishOptions::parse_option)
         })
@@ -82,7 +82,7 @@ impl<'a> PublishCommand<'a> {
         })
     }
 
-    pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
         self.write_with_verb("PUBLISH", out)
     }
 
@@ -133,34 +133,11 @@ pub(super) fn parse_body_command<'a, T>(
     })
 }
 
-pub(super) fn parse_batch(rest: &str) -> Result<Command<'_>, LineError> {
-    let (count, rest) = take_word(rest, USAGE_BATCH)?;
-    expect_no_more_words(rest, USAGE_BATCH)?;
-    let count = count.parse().map_err(|_| USAGE_BATCH)?;
-    check_batch(count).map(|()| Command::Batch { count })
-}
-
-pub(super) fn check_batch(count: usize) -> Result<(), LineError> {
+pub(crate) fn check_batch(count: usize) -> Result<(), LineError> {
     ensure((1..=MAX_BATCH_RECORDS).contains(&count), USAGE_BATCH)
 }
 
-pub(super) fn parse_pub(rest: &str) -> Result<Command<'_>, LineError> {
-    let (topic, mut rest) = take_topic(rest, USAGE_PUB)?;
-    let mut id = None;
-    // Test the prefix first. Most messages have no `--id`, and `starts_with` is faster than `next_word`.
-    if rest.trim_start().starts_with("--id")
-        && let ("--id", after) = next_word(rest)
-    {
-        let (word, after) = take_word(after, USAGE_PUB)?;
-        check_id(word)?;
-        (id, rest) = (Some(word), after);
-    }
-    let text = rest.trim();
-    check_message(text)?;
-    Ok(Command::Pub { topic, id, text })
-}
-
-pub(super) fn write_pub(
+pub(crate) fn write_pub(
     topic: &str,
     id: Option<&str>,
     text: &str,

@@ -1,15 +1,15 @@
 //! The `READ` and `HISTORY` commands, which return stored records.
 
 use super::{
-    Command, USAGE_HISTORY, USAGE_READ,
+    USAGE_READ,
     words::{
-        check_key, check_topic, ensure, expect_no_more_words, next_word, parse_number, parse_seconds,
-        push_option, push_time, push_words, set_option_once, take_key, take_number, take_topic, take_word,
+        check_key, check_topic, ensure, next_word, parse_seconds, push_option, push_time, push_words,
+        set_option_once, take_key, take_number, take_topic, take_word,
     },
 };
 use crate::line::{
-    Consistency, DEFAULT_READ_RECORDS, MAX_HISTORY_RECORDS, MAX_READ_BYTES, MAX_READ_RECORDS,
-    error::LineError, headers::push_encoded_option,
+    Consistency, DEFAULT_READ_RECORDS, MAX_READ_BYTES, MAX_READ_RECORDS, error::LineError,
+    headers::push_encoded_option,
 };
 
 const KEY_WITH_SINCE: LineError =
@@ -94,7 +94,7 @@ impl<'a> ReadCommand<'a> {
         }
     }
 
-    pub(super) fn parse(rest: &'a str) -> Result<Self, LineError> {
+    pub(crate) fn parse(rest: &'a str) -> Result<Self, LineError> {
         let (topic, mut rest) = take_topic(rest, USAGE_READ)?;
         let (mut last, mut start, mut limit, mut bytes) = (None, None, None, None);
         let (mut consistency, mut json, mut key, mut table) = (None, None, None, None);
@@ -168,7 +168,7 @@ impl<'a> ReadCommand<'a> {
         })
     }
 
-    pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
         check_topic(self.topic)?;
         self.select.check(self.start)?;
         push_words(out, &["READ", self.topic]);
@@ -199,14 +199,4 @@ impl<'a> ReadCommand<'a> {
         }
         Ok(())
     }
-}
-
-pub(super) fn parse_history(rest: &str) -> Result<Command<'_>, LineError> {
-    let (topic, rest) = take_topic(rest, USAGE_HISTORY)?;
-    let (count, rest) = take_word(rest, USAGE_HISTORY)?;
-    expect_no_more_words(rest, USAGE_HISTORY)?;
-    Ok(Command::History {
-        topic,
-        count: parse_number(count)?.min(MAX_HISTORY_RECORDS),
-    })
 }

@@ -52,7 +52,7 @@ pub enum SubscribeStart {
 }
 
 impl SubscribeStart {
-    pub(super) fn write(self, out: &mut Vec<u8>) {
+    pub(crate) fn write(self, out: &mut Vec<u8>) {
         match self {
             Self::New => {}
             Self::Beginning => push_words(out, &["", "--start"]),
@@ -113,7 +113,7 @@ impl<'a> SubscribeCommand<'a> {
         }
     }
 
-    pub(super) fn parse(rest: &'a str) -> Result<Self, LineError> {
+    pub(crate) fn parse(rest: &'a str) -> Result<Self, LineError> {
         let usage = USAGE_SUBSCRIBE;
         let (pattern, mut rest) = take_word(rest, usage)?;
         let (mut start, mut group, mut order, mut deletions) = (None, None, None, None);
@@ -252,7 +252,7 @@ impl<'a> SubscribeCommand<'a> {
         in_range(member.limit, &(1..=u64::MAX), BAD_LIMIT)
     }
 
-    pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
         self.check()?;
         push_words(out, &["SUBSCRIBE", self.pattern]);
         if self.table {

@@ -35,7 +35,7 @@ pub struct TopicCommand<'a> {
 
 impl<'a> TopicCommand<'a> {
     /// Parses the arguments of `TOPIC`.
-    pub(super) fn parse(rest: &'a str) -> Result<Self, LineError> {
+    pub(crate) fn parse(rest: &'a str) -> Result<Self, LineError> {
         let usage = USAGE_TOPIC;
         let (topic, rest) = take_topic(rest, usage)?;
         let (action, mut rest) = take_word(rest, usage)?;
@@ -86,7 +86,7 @@ impl<'a> TopicCommand<'a> {
     }
 
     /// Parses the arguments of `CANCEL`.
-    pub(super) fn parse_cancel(rest: &'a str) -> Result<Self, LineError> {
+    pub(crate) fn parse_cancel(rest: &'a str) -> Result<Self, LineError> {
         let (topic, rest) = take_topic(rest, USAGE_CANCEL)?;
         let (message_id, mut rest) = take_word(rest, USAGE_CANCEL)?;
         check_id(message_id)?;
@@ -129,7 +129,7 @@ impl<'a> TopicCommand<'a> {
         }
     }
 
-    pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
         self.check()?;
         match &self.op {
             TopicAction::Create { settings, from_one } => {

@@ -62,13 +62,13 @@ pub(crate) fn take_topic(rest: &str, usage: LineError) -> Result<(&str, &str), L
     Ok((topic, rest))
 }
 
-pub(super) fn take_group(rest: &str, usage: LineError) -> Result<(&str, &str), LineError> {
+pub(crate) fn take_group(rest: &str, usage: LineError) -> Result<(&str, &str), LineError> {
     let (group, rest) = take_word(rest, usage)?;
     check_group(group)?;
     Ok((group, rest))
 }
 
-pub(super) fn parse_single_topic(rest: &str, usage: LineError) -> Result<&str, LineError> {
+pub(crate) fn parse_single_topic(rest: &str, usage: LineError) -> Result<&str, LineError> {
     let (topic, rest) = take_topic(rest, usage)?;
     expect_no_more_words(rest, usage).map(|()| topic)
 }
@@ -104,7 +104,7 @@ pub(super) fn take_millis<'a>(
 }
 
 /// Like [`take_number`], for a message id.
-pub(super) fn take_id<'a>(
+pub(crate) fn take_id<'a>(
     rest: &'a str,
     slot: &mut Option<&'a str>,
     usage: LineError,
@@ -169,7 +169,7 @@ pub fn parse_seconds(word: &str) -> Result<i64, LineError> {
     Ok(sign * us)
 }
 
-pub(super) fn push_words(out: &mut Vec<u8>, words: &[&str]) {
+pub(crate) fn push_words(out: &mut Vec<u8>, words: &[&str]) {
     out.extend_from_slice(words.join(" ").as_bytes());
 }
 

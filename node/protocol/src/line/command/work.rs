@@ -259,7 +259,7 @@ impl<'a> Options<'a> {
 
 impl<'a> WorkCommand<'a> {
     /// Parses the text after the verb. Returns `None` if the line is not one of these worker commands.
-    pub(super) fn parse(verb: &str, rest: &'a str) -> Option<Result<Self, LineError>> {
+    pub(crate) fn parse(verb: &str, rest: &'a str) -> Option<Result<Self, LineError>> {
         let first_option = next_word(next_word(next_word(rest).1).1).0;
         let by_receipt = || first_option.starts_with("--") && rest.contains("--receipt");
         let answer = |options: &mut Options<'_>, verdict| {
@@ -318,7 +318,7 @@ impl<'a> WorkCommand<'a> {
     }
 
     /// Parses the arguments of a `BATCH` that also acknowledges a job. Returns `None` if the batch has no `--ack`.
-    pub(super) fn parse_finish(rest: &'a str) -> Option<Result<Self, LineError>> {
+    pub(crate) fn parse_finish(rest: &'a str) -> Option<Result<Self, LineError>> {
         let (count, rest) = next_word(rest);
         let ("--ack", rest) = next_word(rest) else {
             return None;
@@ -391,7 +391,7 @@ impl<'a> WorkCommand<'a> {
         }
     }
 
-    pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
         self.check()?;
         let mut begin = |verb: &str| push_words(out, &[verb, self.topic, self.group]);
         match &self.request {
@@ -477,7 +477,7 @@ fn format_number_list(numbers: &[u64]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::line::{Command, CommandError};
+    use crate::{command::Command, line::CommandError};
 
     #[test]
     fn each_command_is_written_as_it_was_parsed() {

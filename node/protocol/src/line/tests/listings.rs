@@ -46,8 +46,8 @@ fn rates_are_rounded_to_two_decimals() {
             ..TopicDetails::default()
         };
         let line = written_text(|out| topic.write(out));
-        let rates = format!("\"records_per_s\":{expected},\"bytes_per_s\":{expected}}}\n");
-        assert!(line.ends_with(&rates), "{line}");
+        let rates = format!("\"records_per_s\":{expected},\"bytes_per_s\":{expected},");
+        assert!(line.contains(&rates), "{line}");
     };
     check(1.1 + 2.2, "3.3");
     check(0.1 + 0.2, "0.3");

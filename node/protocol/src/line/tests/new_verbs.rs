@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{assert_error_reply, parse};
-use crate::{group_op::MAX_GROUP_BYTES, line::*};
+use crate::{command::Command, group_op::MAX_GROUP_BYTES, line::*};
 
 fn read_command(topic: &str, start: ReadStart) -> ReadCommand<'_> {
     ReadCommand::new(topic, start)

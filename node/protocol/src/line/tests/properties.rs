@@ -7,7 +7,7 @@ use super::{
     answers::{record_view, written_text},
     parse,
 };
-use crate::line::*;
+use crate::{command::Command, line::*};
 
 fn collect_lines(splitter: &mut LineSplitter, chunk: &[u8], out: &mut Vec<Line>) {
     splitter.buffer().put_slice(chunk);

@@ -4,7 +4,7 @@ use super::{
     answers::{record_view, written_text},
     parse,
 };
-use crate::{line::*, record::Extras, topic_op::TopicSettings};
+use crate::{command::Command, line::*, record::Extras, topic_op::TopicSettings};
 
 #[test]
 fn commands_are_written_as_they_were_parsed() {
@@ -126,16 +126,13 @@ fn the_details_of_a_record_extend_its_line() {
 }
 
 #[test]
-fn the_details_of_a_topic_are_read_from_older_nodes_too() {
-    let parse = |line: String| TopicDetails::parse(&line).expect("a topic").expect("JSON");
-    let line = TopicDetails {
+fn a_topic_is_read_as_it_was_written() {
+    let topic = TopicDetails {
         high_watermark: 9,
-        log_start_offset: 3,
+        records: 7,
+        settings: Some(TopicSettings::default()),
         ..TopicDetails::default()
     };
-    let mut details = parse(written_text(|out| line.write(out)));
-    assert_eq!(details.records, 7);
-    (details.records, details.settings) = (0, Some(TopicSettings::default()));
-    details.settings = Some(crate::settings::TopicSettings::DEFAULT);
-    assert_eq!(parse(written_text(|out| details.write(out))), details);
+    let line = written_text(|out| topic.write(out));
+    assert_eq!(TopicDetails::parse(&line).unwrap().unwrap(), topic);
 }

@@ -5,7 +5,8 @@ use proptest::{collection::vec, option, prelude::*};
 use super::any_record;
 use crate::{
     codec::Reader,
-    line::{Command, PublishCommand, PublishOptions, TopicCommand},
+    command::Command,
+    line::{PublishCommand, PublishOptions, TopicCommand},
     record::{Delay, Extras, Origin},
     topic_op::{Discard, Setting, TopicAction},
     upkeep::{Chunk, ClusterLimits, Copied, Upkeep},

@@ -289,7 +289,7 @@ impl Oracle {
                 inner.rooms.compare(world, who, &state, applied);
             }
             if applied + 1 == inner.log.len() && !std::mem::replace(&mut cursor.has_compared_ids, true) {
-                inner.window.compare(world, who, &state.ids.window);
+                inner.window.compare(world, who, &state);
             }
         }
         let end = log.last().map_or(0, |(_, index)| index + 1);

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use wiber_protocol::record::Record;
-use wiber_state::{DedupWindow, StateLimits, WindowLimits};
+use wiber_state::{DedupWindow, State, StateLimits, Topic, WindowLimits};
 
 use super::{Inner, Oracle};
-use crate::{count::Count, settings::STATE_LIMITS, world::World};
+use crate::{count::Count, settings::STATE_LIMITS, topic_names::TOPICS, world::World};
 
 /// A topic, followed by a record id or a producer's name.
 type TopicAndName = (String, String);
@@ -73,14 +73,24 @@ impl Window {
     }
 
     /// Checks that a node refuses the expired ids. The node must have applied the same entries as the oracle.
-    pub(super) fn compare(&self, world: &World, who: &str, dedup: &DedupWindow) {
+    pub(super) fn compare(&self, world: &World, who: &str, state: &State) {
         for ((topic, producer), number) in &self.forgotten {
+            // Chats are deleted and created again, which gives their ids a new scope.
+            let is_lasting = TOPICS.contains(&topic.as_str());
+            let Some(scope) = state
+                .topics
+                .get(topic)
+                .filter(|_| is_lasting)
+                .map(Topic::id_scope)
+            else {
+                continue;
+            };
             let record = Record {
                 topic: topic.as_str().into(),
                 id: format!("{producer}-{number}"),
                 ..Record::default()
             };
-            if dedup.known_outcome(&record, 0).is_none() {
+            if state.ids.window.known_outcome(&record, scope).is_none() {
                 return world.fail(format!(
                     "{who} would store the expired id {} in {topic} again",
                     record.id

@@ -461,7 +461,7 @@ pub(super) fn push_option_if_set(out: &mut Vec<u8>, name: &str, value: Option<im
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::line::Command;
+    use crate::command::Command;
 
     #[test]
     fn each_command_is_written_as_it_was_parsed() {
@@ -492,7 +492,10 @@ mod tests {
             let (command, mut written) = (JobsCommand::parse(line.as_bytes()).unwrap(), Vec::new());
             command.unwrap().write(&mut written).unwrap();
             assert_eq!(String::from_utf8(written).unwrap(), format!("{line}\n"));
-            assert!(Command::parse(line.as_bytes()).is_err(), "{line}");
+            assert!(
+                matches!(Command::parse(line.as_bytes()), Ok(Command::Jobs(_))),
+                "{line}"
+            );
         }
         assert_eq!(JobsCommand::parse(b"CANCEL t --key"), None);
     }

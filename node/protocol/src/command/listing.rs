@@ -1,13 +1,13 @@
 //! The `TOPICS`, `GROUPS` and `DELAYED` commands, which list by name.
 
-use super::{
-    Command, USAGE_DELAYED, USAGE_GROUPS, USAGE_TOPICS,
+use super::{Command, USAGE_DELAYED, USAGE_GROUPS, USAGE_TOPICS};
+use crate::line::{
+    LineError, MAX_LISTED,
     words::{
         check_id, check_pattern, check_topic, ensure, expect_no_more_words, next_word, push_option,
         push_words, set_option_once, take_id, take_number, take_topic,
     },
 };
-use crate::line::{MAX_LISTED, error::LineError};
 
 /// A limit of 0 is refused, because it would return an empty page, which clients take for the end of the list.
 const ZERO_TOPIC_LIMIT: LineError = LineError::Usage("--limit is a number of topics from 1 up");
