@@ -197,6 +197,13 @@ impl Call {
         self
     }
 
+    #[cfg_attr(
+        not(feature = "schema"),
+        expect(
+            clippy::extra_unused_type_parameters,
+            reason = "only the schema names the answer"
+        )
+    )]
     const fn for_backend<R: Described>(
         mut self,
         role: Role,
