@@ -293,23 +293,8 @@ impl<'a> Command<'a> {
                 check_topic(topic).and(check_group(group))?;
                 push_words(out, &["GROUP", topic, group, "--seek", &next_offset.to_string()]);
             }
-            Self::Calls => push_words(out, &["CALLS"]),
-            Self::JobWrite(write) => return write.as_ref().map_err(|wrong| wrong.error)?.write(out),
-            Self::Job(request) => return request.write(out),
-            Self::Jobs(command) => return command.write(out),
-            Self::Schedule(command) => return command.write(out),
-            Self::Receipt(command) => return command.write(out),
-            Self::Stop(command) => return command.write(out),
-            Self::Conversation(command) => return command.line().map(|line| out.extend(line)),
-            Self::People(command) => return command.line().map(|line| out.extend(line)),
-            Self::Refusing(command) => out.extend(command.line().trim_ascii_end()),
-            Self::Position(command) => out.extend(command.line().trim_ascii_end()),
-            Self::Connection(command) => {
-                command.write(out);
-                return Ok(());
-            }
-            // Rust's clients make calls in frames.
-            Self::Call(_) => return Err(LineError::Unknown),
+            // The arguments of the other verbs write their own lines.
+            _ => return Err(LineError::Unknown),
         }
         out.push(b'\n');
         Ok(())

@@ -106,7 +106,10 @@ impl Composer {
         self.key.set(record.key.clone().unwrap_or_default());
         self.ttl.set(record.ttl_ms.map_or_default(exact_span));
         // Copy only the plain header lines. Only NATS clients can publish the other parts of a header block.
-        let lines = header_lines(&record.clone());
+        let lines = header_lines(&RecordDetails {
+            header_block: None,
+            ..record.clone()
+        });
         self.headers.set(lines.clone());
         self.copied_headers
             .set_value((lines, record.headers.clone().into_iter().collect()));

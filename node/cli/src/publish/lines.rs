@@ -37,8 +37,8 @@ pub(crate) struct Lines {
     number: u64,
     read_bytes: u64,
     has_ended: bool,
-    /// Two error texts: the first for a line that is too long, the second for a line that is not valid text.
-    errors: [&'static str; 2],
+    /// The error texts for a line that is too long, that is not valid text, and that has NUL bytes.
+    errors: [&'static str; 3],
 }
 
 impl Lines {
@@ -53,7 +53,7 @@ impl Lines {
             number: 0,
             read_bytes: 0,
             has_ended: false,
-            errors: [LINE_TOO_LONG_ERROR, NOT_TEXT_ERROR],
+            errors: [LINE_TOO_LONG_ERROR, NOT_TEXT_ERROR, NUL_ERROR],
         }
     }
 
@@ -65,6 +65,7 @@ impl Lines {
             errors: [
                 "the line has more than 64 MiB; each record needs a line of its own",
                 "the line is not UTF-8 text; save the file as UTF-8",
+                "the line has NUL bytes; save the file as UTF-8",
             ],
             ..self
         }
@@ -127,7 +128,7 @@ impl Lines {
             let text = match line {
                 Line::TooLong | Line::Body(_) => Err(self.errors[0]),
                 Line::Text(line) => match std::str::from_utf8(&line).map(plain_text::message) {
-                    Ok(Some(text)) if text.contains('\0') => Err(NUL_ERROR),
+                    Ok(Some(text)) if text.contains('\0') => Err(self.errors[2]),
                     Ok(Some(text)) => Ok(text.to_owned()),
                     Ok(None) => continue,
                     Err(_) => Err(self.errors[1]),

@@ -9,7 +9,7 @@ use super::{
     Request, Setting, Start, Unfit, Window, asker::ONLY_BACKEND,
 };
 use crate::chat::{
-    conversation::{DEFAULT_CONVERSATIONS, side_of},
+    conversation::{DEFAULT_CONVERSATIONS, side_of, sorted_topic},
     data::Data,
     import::ImportLines,
     labels::{Json, SettingsChange},
@@ -181,7 +181,8 @@ pub(super) struct Read {
 impl Arguments for Read {
     fn ask(self, asker: Asker<'_>) -> Result<Asked, Unfit> {
         let user = asker.caller(None, &self.channel)?.person;
-        if side_of(&self.channel, &user).is_none() && check_room(&self.channel).is_err() {
+        let is_own = side_of(&self.channel, &user).is_some() && sorted_topic(&self.channel).is_none();
+        if !is_own && check_room(&self.channel).is_err() {
             return Err(Unfit::Denied);
         }
         Ok(Asked::Request(Request::Read {

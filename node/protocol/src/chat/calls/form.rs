@@ -32,6 +32,7 @@ pub const ACCEPTED: &[u8] = b"OK calls\n";
 const LENGTH_BYTES: usize = size_of::<u32>();
 /// The version that follows each request.
 const VERSION: u8 = 1;
+const JOIN_TAG: u8 = 7;
 const LABELS_TAG: u8 = 27;
 
 /// The content of an answer's frame.
@@ -75,14 +76,20 @@ pub fn take_frame(input: &mut BytesMut, max_bytes: usize) -> Result<Option<(u64,
 impl Request {
     /// Appends a frame with the request.
     pub fn put_frame(&self, out: &mut BytesMut, number: u64) {
-        put_frame(out, number, |out| put!(out, *self, VERSION));
+        put_frame(out, number, |out| match self {
+            // The previous release knows only this form.
+            Self::Add { room, person, change } if let Some(grant) = change.whole() => {
+                put!(out, JOIN_TAG, *room, *person, grant, VERSION);
+            }
+            _ => put!(out, *self, VERSION),
+        });
     }
 
     /// Reads the content of a frame. Returns `None` if it lacks the version, because its sender is too old.
     pub fn from_frame(mut frame: Reader) -> Result<Option<Self>, DecodeError> {
         // The previous release sends two requests also in a shorter form.
         let request = match frame.u8("request")? {
-            7 => Self::Add {
+            JOIN_TAG => Self::Add {
                 room: frame.get("room")?,
                 person: frame.get("person")?,
                 change: frame.get::<Grant>("grant")?.into(),
@@ -278,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn the_short_requests_of_the_previous_release_are_read() {
+    fn the_short_requests_of_the_previous_release_are_kept() {
         let room = "lunch".to_owned();
         let grant = Grant::default();
         let join = content(|out| put!(out, 7_u8, room, "ada".to_owned(), grant, VERSION));
@@ -287,6 +294,13 @@ mod tests {
             person: "ada".to_owned(),
             change: GrantChange::from(grant),
         };
+        let mut written = BytesMut::new();
+        add.put_frame(&mut written, 1);
+        let (_, mut frame) = take_frame(&mut written, 99).unwrap().unwrap();
+        assert_eq!(
+            (frame.remaining(), frame.u8("tag").unwrap()),
+            (join.remaining(), 7)
+        );
         assert_eq!(Request::from_frame(join).unwrap(), Some(add));
         let delete = content(|out| put!(out, 10_u8, room, 4_u64, None::<Caller>, VERSION));
         let Ok(Some(Request::Delete(deletion))) = Request::from_frame(delete) else {
