@@ -144,7 +144,8 @@ test('a chat opens at its first unread message, and the keyboard reaches the fie
     await example.post('/api/batch', JSON.stringify({ messages }));
     network.isUp = true;
     await expect(page).toHaveTitle(count === 40 ? /^\([23]\d\)/ : /^\((39\d|400)\)/);
-    await expect(page.locator('#unread + li p')).toHaveText(`1 of ${count}`);
+    // If the messages come with a pause, the first few have been on the screen long enough to be read.
+    await expect(page.locator('#unread + li p')).toHaveText(new RegExp(`^[1-9] of ${count}$`));
     await expect(page.getByText('New messages')).toBeInViewport();
     await ada.showNewest();
     await expect(page).toHaveTitle('Chat');

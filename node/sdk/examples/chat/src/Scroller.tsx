@@ -132,7 +132,7 @@ export class Scroller extends PureComponent<Props, { isAway: boolean }> {
       this.#hasPlace = true;
       thread.markRead();
     }
-    this.#readTimer ??= window.setTimeout(this.#markRead, READ_AFTER_MS);
+    this.#markReadLater();
     if (thread.hasOlder && scrollTop < AHEAD_SCREENS * clientHeight) this.#load("older");
     if (thread.hasNewer && scrollHeight - scrollTop < (1 + AHEAD_SCREENS) * clientHeight) this.#load("newer");
   }
@@ -144,11 +144,22 @@ export class Scroller extends PureComponent<Props, { isAway: boolean }> {
     thread[side]();
   }
 
-  #markRead = () => {
-    this.#readTimer = undefined;
-    const seen = this.#visible().at(-1);
-    if (seen) this.props.thread.markRead(Number(seen.dataset.offset));
-  };
+  #lastVisibleOffset() {
+    return Number(this.#visible().at(-1)?.dataset.offset ?? 0);
+  }
+
+  /** A message that appears during the wait gets a wait of its own. */
+  #markReadLater() {
+    if (this.#readTimer !== undefined) return;
+    const before = this.#lastVisibleOffset();
+    this.#readTimer = window.setTimeout(() => {
+      this.#readTimer = undefined;
+      const now = this.#lastVisibleOffset();
+      const seen = Math.min(before, now);
+      if (seen > 0) this.props.thread.markRead(seen);
+      if (now > seen) this.#markReadLater();
+    }, READ_AFTER_MS);
+  }
 
   #onScroll = () => {
     if (this.props.thread.error) this.#loadedWith.clear();
