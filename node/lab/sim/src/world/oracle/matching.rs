@@ -46,17 +46,13 @@ impl Oracle {
     /// the subscriber's last record. The limit can exceed the true lag, because nodes only estimate the lag.
     pub fn max_pattern_lag(&self, pattern: &Pattern, after: u64) -> u64 {
         let inner = self.0.lock();
-        let first_index = inner
-            .log
-            .index_after(after)
-            .saturating_sub(u64::from(STATE_LIMITS.segment_entries));
-        // If log cleaning has copied these entries, count from the start of the log. The node's estimate can then
-        // include a whole batch of copies, which can reach far back.
-        let first_index = if Some(first_index) <= inner.log.copied {
-            0
-        } else {
-            first_index
-        };
+        let next_index = inner.log.index_after(after);
+        // A node counts exactly in the growing segment. Before that, it interpolates within merged spans and batches of
+        // copies, which can reach back to the start of the log.
+        let first_index = next_index.saturating_sub(u64::from(STATE_LIMITS.segment_entries));
+        let is_exact =
+            next_index >= inner.reference.index.sealed_end() && Some(first_index) > inner.log.copied;
+        let first_index = if is_exact { first_index } else { 0 };
         let all = inner.log.matching(pattern, 0, u64::MAX);
         all.filter(|record| record.log_index >= first_index).count() as u64
     }
