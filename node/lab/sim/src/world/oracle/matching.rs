@@ -52,9 +52,13 @@ impl Oracle {
         let first_index = next_index.saturating_sub(u64::from(STATE_LIMITS.segment_entries));
         let is_exact =
             next_index >= inner.reference.index.sealed_end() && Some(first_index) > inner.log.copied;
-        let first_index = if is_exact { first_index } else { 0 };
         let all = inner.log.matching(pattern, 0, u64::MAX);
-        all.filter(|record| record.log_index >= first_index).count() as u64
+        if is_exact {
+            all.filter(|record| record.log_index >= first_index).count() as u64
+        } else {
+            // The node adds the page that it is sending, which its estimate can include, too.
+            2 * all.count() as u64
+        }
     }
 
     /// Returns the first wanted record with a Lamport time greater than `after` and at most `until`. The returned
