@@ -68,7 +68,7 @@ async fn serve(
     let request = call
         .ask_as_backend(params.to_json().as_bytes())
         .map_err(|unfit| {
-            // The position is not one in the client's text.
+            // Drop the line and column, which refer to the rewritten JSON and not to the client's text.
             let reason = unfit.to_string();
             let reason = reason
                 .rsplit_once(" at line ")

@@ -92,7 +92,8 @@ impl JobFailure {
         self
     }
 
-    /// Marks the error as caused by child jobs. `name` identifies the step that waited for them. a retry of the job then also reruns the children that have no result.
+    /// Marks the error as caused by child jobs. `name` identifies the step that waited for them. A retry of the job
+    /// then also reruns the children that have no result.
     pub fn join(mut self, name: impl Into<String>) -> Self {
         self.join = Some(name.into());
         self
