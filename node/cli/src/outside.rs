@@ -1,6 +1,6 @@
 //! Connections to servers that are not Wiber's: an object store, or a NATS server.
 
-use std::{fs, path::Path, sync::Arc, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use tokio::{
@@ -35,9 +35,9 @@ fn strip_brackets(host: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-/// Creates a TLS connector that trusts the CAs in the file `ca`, or else the system's CAs. `identity` names the files
+/// Returns the TLS settings of a client that trusts the CAs in the file `ca`, or else the system's CAs. `identity` names the files
 /// of a client certificate and its key.
-pub(crate) fn tls(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> anyhow::Result<TlsConnector> {
+pub(crate) fn tls(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> anyhow::Result<ClientConfig> {
     let read = |path: &Path| {
         let text = fs::read(path).map(|bytes| wiber_net::secrets::decode_text(&bytes));
         text.with_context(|| format!("cannot read {}", path.display()))
@@ -66,7 +66,7 @@ pub(crate) fn tls(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> anyhow
         }
         None => config.with_no_client_auth(),
     };
-    Ok(Arc::new(config).into())
+    Ok(config)
 }
 
 pub(crate) async fn tls_handshake(

@@ -28,7 +28,6 @@ use self::{
     keys::Keys,
     listing::{NextPage, Page},
     profile::{Profile, first_env_value},
-    proxy::Proxy,
     refusal::{Cause, Refusal, backoff},
 };
 use super::troubles::PermanentError;
@@ -95,7 +94,7 @@ fn locate(name: &str, profile: &Profile) -> anyhow::Result<rusty_s3::Bucket> {
 impl Bucket {
     /// `place` is `bucket/prefix`.
     pub(super) fn new(place: &str, proxy: &ProxyOptions) -> anyhow::Result<Self> {
-        let proxy = Proxy::from_options(proxy)?;
+        let proxy = proxy.url()?;
         let place = place.trim_end_matches('/');
         let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
         ensure!(!name.is_empty(), "expected s3://bucket/prefix");
@@ -124,7 +123,6 @@ impl Bucket {
         Ok(Self {
             name: format!("s3://{place}"),
             patience: RETRY_TIMEOUT,
-            urls,
             prefix: if prefix.is_empty() {
                 String::new()
             } else {
@@ -132,7 +130,8 @@ impl Bucket {
             },
             keys,
             proxy_hint: proxy::unused_proxy_hint().filter(|_| proxy.is_none()),
-            http: Http::new(tls.transpose()?, proxy)?,
+            http: Http::new(urls.base_url(), tls.transpose()?, proxy)?,
+            urls,
             has_worked: AtomicBool::new(false),
             has_warned: AtomicBool::new(false),
         })

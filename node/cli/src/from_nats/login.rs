@@ -1,6 +1,6 @@
 //! The addresses of a NATS server, and the ways to log in there: password, token, `NKey`, JWT and client certificate.
 
-use std::{env, path::PathBuf};
+use std::{env, path::PathBuf, sync::Arc};
 
 use anyhow::{Context as _, anyhow, ensure};
 use data_encoding::{BASE32_NOPAD, BASE64URL_NOPAD};
@@ -76,7 +76,7 @@ impl Login {
             .identity
             .as_ref()
             .map(|(certificate, key)| (&**certificate, &**key));
-        outside::tls(self.ca.as_deref(), identity)
+        Ok(Arc::new(outside::tls(self.ca.as_deref(), identity)?).into())
     }
 
     /// Returns the options of `CONNECT` for a server that has sent this nonce.
