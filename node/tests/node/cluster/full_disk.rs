@@ -2,7 +2,12 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
-use crate::support::{NODE, TIMEOUT, cluster::Cluster, wait_for};
+use wiber_protocol::upkeep::OLDEST_SERVED_FORMAT;
+
+use crate::{
+    released::format_7,
+    support::{NODE, TIMEOUT, cluster::Cluster, wait_for},
+};
 
 /// Starts a node on each disk. The nodes have NATS ports.
 pub(crate) fn start_on_disks(disks_mib: &[u32]) -> Cluster {
@@ -11,18 +16,48 @@ pub(crate) fn start_on_disks(disks_mib: &[u32]) -> Cluster {
     fs::create_dir(cluster.data_root()).expect("a folder");
     for (at, mib) in disks_mib.iter().enumerate() {
         // `$6`, the sixth argument of the node's command line, is its data root. Mount the tmpfs there.
-        let inside = format!(r#"mount -t tmpfs -o size={mib}m tmpfs "$6" && exec "$0" "$@" >&2"#);
-        let path = cluster.path(&format!("start-{at}"));
-        fs::write(
-            &path,
-            format!("#!/bin/sh\nexec unshare -rm sh -c '{inside}' '{NODE}' \"$@\"\n"),
-        )
-        .expect("a file");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("a file");
-        cluster.use_binary(path);
-        cluster.start_node(at);
+        start_after(
+            &mut cluster,
+            at,
+            &format!(r#"mount -t tmpfs -o size={mib}m tmpfs "$6""#),
+        );
     }
     cluster
+}
+
+/// Starts a node in a mount namespace of its own, after the shell has run `mounting` there.
+fn start_after(cluster: &mut Cluster, at: usize, mounting: &str) {
+    let inside = format!(r#"set -eu; {mounting}; exec "$0" "$@" >&2"#);
+    let path = cluster.path(&format!("start-{at}"));
+    fs::write(
+        &path,
+        format!("#!/bin/sh\nexec unshare -rm sh -c '{inside}' '{NODE}' \"$@\"\n"),
+    )
+    .expect("a file");
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("a file");
+    cluster.use_binary(path);
+    cluster.start_node(at);
+}
+
+#[test]
+#[ignore = "needs mount namespaces: cargo test --test node full_disks -- --ignored"]
+fn an_old_log_is_switched_on_full_disks() {
+    let mut cluster = Cluster::unpack_released(format_7::ARCHIVE);
+    // The shell's working folder still shows the files that the mount covers. `cat` fails when no byte is free.
+    let mounting =
+        r#"cd "$6"; mount -t tmpfs -o size=150m tmpfs "$6"; cp -r . "$6"; ! cat /dev/zero >"$6/filler""#;
+    (0..3).for_each(|at| start_after(&mut cluster, at, mounting));
+    cluster.await_log_format(OLDEST_SERVED_FORMAT);
+    cluster.await_served();
+    for at in 0..3 {
+        let pid = &cluster.status(at).expect("a status")["pid"];
+        let inside = format!("/proc/{pid}/root{}", cluster.data_root().display());
+        fs::remove_file(inside + "/filler").expect("a filler");
+        wait_for("the disk has space again", TIMEOUT, || {
+            (cluster.status(at)?["storage"]["is_full"] == false).then_some(())
+        });
+    }
+    format_7::check_released_data(&cluster);
 }
 
 /// Fills the disks with the topic `big`, sends `command`, and checks that all nodes accept messages again.
