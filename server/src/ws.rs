@@ -8,7 +8,6 @@ mod conversations;
 mod convo;
 mod events;
 mod frame;
-mod framing;
 mod heartbeat;
 mod logs;
 mod member;
@@ -22,29 +21,24 @@ mod topic;
 use std::{sync::Arc, time::Duration};
 
 use axum::{
-    extract::{
-        FromRequestParts, WebSocketUpgrade,
-        ws::{Message, Utf8Bytes},
-    },
-    http::{HeaderValue, StatusCode, header, request::Parts},
-    response::{IntoResponse as _, Response},
+    body::Body,
+    extract::FromRequestParts,
+    http::{HeaderValue, Request, StatusCode, header, request::Parts},
+    response::Response,
 };
 use futures_util::{Stream, StreamExt as _};
 use hyper::upgrade::OnUpgrade;
 use serde::Serialize;
 use tokio::time::{Instant, timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tungstenite::handshake::derive_accept_key;
+use tungstenite::{Message, Utf8Bytes, handshake::server::create_response_with_body};
 use wiber_api::{live::codec::PageFrame, view::LiveFrame};
 use wiber_client::RecordDetails;
 use wiber_feeds::{Encoding, Record};
+pub(crate) use wiber_net::websocket::{Received, Violation};
 
 use self::pump::Pump;
-pub(crate) use self::{
-    framing::{Received, Violation},
-    pump::round_deadline,
-    socket::Socket,
-};
+pub(crate) use self::{pump::round_deadline, socket::Socket};
 use crate::{
     connections::{Connection, Waiting},
     openapi::{Describe, Operation, Routes, Section},
@@ -252,36 +246,26 @@ impl Upgrade {
 impl<S: Send + Sync> FromRequestParts<S> for Upgrade {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
-        let refusal = |status, reason: &str| {
-            ApiError::new(status, format!("This path is for WebSockets only: {reason}."))
-        };
-        let upgraded = parts.extensions.get::<OnUpgrade>().cloned();
-        let checked = WebSocketUpgrade::from_request_parts(parts, state).await;
-        if let Err(rejection) = checked {
-            return Err(refusal(rejection.status(), &rejection.body_text()));
-        }
-        let (Some(upgraded), Some(connection), Some(key)) = (
-            upgraded,
-            parts.extensions.get::<Arc<Connection>>().cloned(),
-            parts.headers.get(header::SEC_WEBSOCKET_KEY),
-        ) else {
-            return Err(refusal(
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        let refusal = |reason: &str| {
+            ApiError::new(
                 StatusCode::BAD_REQUEST,
-                "the connection cannot be upgraded",
-            ));
+                format!("This path is for WebSockets only: {reason}."),
+            )
         };
-        let answer = (
-            StatusCode::SWITCHING_PROTOCOLS,
-            [(header::CONNECTION, "upgrade"), (header::UPGRADE, "websocket")],
-            [(header::SEC_WEBSOCKET_ACCEPT, derive_accept_key(key.as_bytes()))],
-            (),
-        );
+        let answer = create_response_with_body(&Request::from_parts(parts.clone(), ()), Body::empty)
+            .map_err(|error| refusal(&error.to_string()))?;
+        let (Some(upgraded), Some(connection)) = (
+            parts.extensions.remove::<OnUpgrade>(),
+            parts.extensions.get::<Arc<Connection>>().cloned(),
+        ) else {
+            return Err(refusal("the connection cannot be upgraded"));
+        };
         let grant = parts.extensions.get::<Grant>();
         let offered = parts.headers.get_all(header::SEC_WEBSOCKET_PROTOCOL);
         let mut upgrade = Self {
             offered: offered.iter().cloned().collect(),
-            answer: answer.into_response().into(),
+            answer: answer.into(),
             upgraded,
             connection,
             revoked: grant.map_or_default(|grant| grant.revoked.clone()),

@@ -4,7 +4,7 @@
 //! queued into one. So a frame is never buffered whole: its payload is passed on as it arrives.
 
 use std::{
-    io::{self, Cursor},
+    io,
     net::{IpAddr, SocketAddr},
     sync::{
         Arc,
@@ -12,7 +12,6 @@ use std::{
     },
 };
 
-use bytes::{Buf as _, BytesMut};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     net::TcpStream,
@@ -24,12 +23,13 @@ use tungstenite::{
         machine::TryParse as _,
         server::{Request, create_response, write_response},
     },
-    protocol::frame::{
-        FrameHeader,
-        coding::{CloseCode, Control, Data, OpCode},
-    },
+    protocol::frame::coding::{CloseCode, Control, Data, OpCode},
 };
-use wiber_net::{pending::LOGIN_TIMEOUT, tls::Stream};
+use wiber_net::{
+    pending::LOGIN_TIMEOUT,
+    tls::Stream,
+    websocket::{self, Decoder, Received},
+};
 
 use super::{Port, Transport, client};
 use crate::{
@@ -40,8 +40,6 @@ use crate::{
 /// Maximum size of the HTTP request. A larger one is refused.
 const MAX_REQUEST_BYTES: usize = 16 << 10;
 const BUFFER_BYTES: usize = 16 << 10;
-/// Maximum payload of a control frame (RFC 6455, section 5.5).
-const MAX_CONTROL_BYTES: u64 = 125;
 
 impl Port {
     pub(super) async fn serve_websocket(&self, socket: TcpStream, gate: &Arc<Gate>) -> io::Result<()> {
@@ -64,8 +62,9 @@ impl Port {
         address: SocketAddr,
         requirements: PortRequirements,
     ) -> io::Result<()> {
-        let mut received = BytesMut::new();
-        let request = timeout(LOGIN_TIMEOUT, read_request(&mut input, &mut received)).await??;
+        let mut decoder = Decoder::new(usize::MAX / 2);
+        decoder.part_bytes = Some(1);
+        let request = timeout(LOGIN_TIMEOUT, read_request(&mut input, decoder.buffer())).await??;
         let answer = handshake_response(request.as_ref(), &self.info.origins, &self.info.host_names);
         let (Ok(text) | Err(text)) = &answer;
         output.write_all(text).await?;
@@ -78,7 +77,7 @@ impl Port {
         let is_violated = &AtomicBool::new(false);
         let receiving = async move {
             // Read until the input ends or fails. Either case ends the session.
-            let ended = decode_frames(input, received, &mut to_session, &pings).await;
+            let ended = decode_frames(input, decoder, &mut to_session, &pings).await;
             is_violated.store(
                 ended.is_err_and(|error| error.kind() == io::ErrorKind::InvalidData),
                 Relaxed,
@@ -111,12 +110,12 @@ impl Port {
 }
 
 /// Returns `None` for anything but a GET request.
-async fn read_request(input: &mut Input, received: &mut BytesMut) -> io::Result<Option<Request>> {
+async fn read_request(input: &mut Input, received: &mut Vec<u8>) -> io::Result<Option<Request>> {
     while received.len() < MAX_REQUEST_BYTES {
         fill(input, received).await?;
         match Request::try_parse(received) {
             Ok(Some((len, request))) => {
-                received.advance(len);
+                received.drain(..len);
                 return Ok(Some(request));
             }
             Ok(None) => {}
@@ -192,7 +191,7 @@ fn is_origin_allowed(origin: &str, host: &str, origins: &[String], host_names: &
         })
 }
 
-async fn fill(input: &mut Input, received: &mut BytesMut) -> io::Result<()> {
+async fn fill(input: &mut Input, received: &mut Vec<u8>) -> io::Result<()> {
     received.reserve(BUFFER_BYTES);
     match input.read_buf(received).await? {
         0 => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -203,60 +202,21 @@ async fn fill(input: &mut Input, received: &mut BytesMut) -> io::Result<()> {
 /// Writes the payloads of the client's frames to `session`, until the client closes.
 async fn decode_frames(
     mut input: Input,
-    mut received: BytesMut,
+    mut decoder: Decoder,
     mut session: impl AsyncWrite + Unpin,
     pings: &watch::Sender<Vec<u8>>,
 ) -> io::Result<()> {
-    let mut is_continued = false;
     loop {
-        let mut cursor = Cursor::new(&received[..]);
-        let Some((header, mut left)) =
-            FrameHeader::parse(&mut cursor).map_err(|_| io::ErrorKind::InvalidData)?
-        else {
-            fill(&mut input, &mut received).await?;
-            continue;
-        };
-        received.advance(usize::try_from(cursor.position()).map_err(io::Error::other)?);
-        let is_data = matches!(header.opcode, OpCode::Data(_));
-        let is_valid = !(header.rsv1 || header.rsv2 || header.rsv3)
-            && match header.opcode {
-                OpCode::Data(kind) => {
-                    (kind == Data::Continue) == std::mem::replace(&mut is_continued, !header.is_final)
-                }
-                OpCode::Control(_) => header.is_final && left <= MAX_CONTROL_BYTES,
-            };
-        let mask = header
-            .mask
-            .filter(|_| is_valid)
-            .ok_or(io::ErrorKind::InvalidData)?;
-        let (mut mask, mut control) = (mask.into_iter().cycle(), Vec::new());
-        while left > 0 {
-            if received.is_empty() {
-                fill(&mut input, &mut received).await?;
+        match decoder.take_frame() {
+            Ok(None) => fill(&mut input, decoder.buffer()).await?,
+            Ok(Some(Received::Binary(bytes) | Received::Part(bytes))) => session.write_all(&bytes).await?,
+            Ok(Some(Received::Text(text))) => session.write_all(text.as_bytes()).await?,
+            Ok(Some(Received::Ping(data))) => drop(pings.send_replace(data)),
+            Ok(Some(Received::Other)) => {}
+            Ok(Some(Received::Close(CloseCode::Protocol))) | Err(_) => {
+                return Err(io::ErrorKind::InvalidData.into());
             }
-            let mut part = received.split_to(received.len().min(usize::try_from(left).unwrap_or(usize::MAX)));
-            part.iter_mut()
-                .zip(&mut mask)
-                .for_each(|(byte, mask)| *byte ^= mask);
-            left -= part.len() as u64;
-            if is_data {
-                session.write_all(&part).await?;
-            } else {
-                control.extend(part);
-            }
-        }
-        match header.opcode {
-            OpCode::Control(Control::Close) => {
-                return match *control {
-                    [] => Ok(()),
-                    [high, low, ..] if CloseCode::from(u16::from_be_bytes([high, low])).is_allowed() => {
-                        Ok(())
-                    }
-                    _ => Err(io::ErrorKind::InvalidData.into()),
-                };
-            }
-            OpCode::Control(Control::Ping) => drop(pings.send_replace(control)),
-            _ => {}
+            Ok(Some(Received::Close(_))) => return Ok(()),
         }
     }
 }
@@ -284,14 +244,8 @@ async fn send_in_frames(
                 OpCode::Control(Control::Close)
             },
         };
-        let mut bytes = Vec::with_capacity(payload.len() + 4);
-        FrameHeader {
-            opcode,
-            ..FrameHeader::default()
-        }
-        .format(payload.len() as u64, &mut bytes)
-        .map_err(io::Error::other)?;
-        bytes.extend(payload);
+        let mut bytes = Vec::new();
+        websocket::write(opcode, &payload, &mut bytes);
         output.write_all(&bytes).await?;
         output.flush().await?;
         if opcode == OpCode::Control(Control::Close) {

@@ -14,10 +14,10 @@ mod seat;
 use std::sync::Arc;
 
 use async_stream::stream;
-use axum::extract::ws::Utf8Bytes;
 use futures_util::{FutureExt as _, Stream};
 use parking_lot::Mutex;
 use tokio::{sync::mpsc, time::Instant};
+use tungstenite::Utf8Bytes;
 use wiber_api::service::ServiceError;
 use wiber_client::{
     Detailed, Group, GroupOptions, LineError, MemberEvent, MemberHandle, Refusal, Restart, WorkError,

@@ -1,15 +1,13 @@
 //! The WebSocket `/live/page`: the cluster view for the dashboard, in fewer frames than `/live/cluster` and compressed.
 
 use async_stream::stream;
-use axum::{
-    extract::{State, ws::Message},
-    response::Response,
-};
+use axum::{extract::State, response::Response};
 use schemars::JsonSchema;
 use tokio::{
     sync::broadcast::error::RecvError,
     time::{Instant, timeout_at},
 };
+use tungstenite::Message;
 use wiber_api::{live::codec::Encoder, view::LiveFrame};
 
 use super::{LiveState, Upgrade, json};

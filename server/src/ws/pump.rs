@@ -11,7 +11,6 @@ use std::{
     time::Duration,
 };
 
-use axum::extract::ws::{Message, Utf8Bytes};
 use futures_util::{
     StreamExt as _,
     future::BoxFuture,
@@ -24,11 +23,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use tungstenite::protocol::frame::coding::CloseCode;
+use tungstenite::{Message, Utf8Bytes};
+use wiber_net::websocket::{Received, Violation};
 
-use super::{
-    framing::{Received, Violation},
-    socket::Socket,
-};
+use super::socket::Socket;
 use crate::messages::CHANGE_TIMEOUT;
 
 /// The connection is closed if the browser shows no sign of life for this many ping intervals (45 s).

@@ -3,13 +3,10 @@
 
 use std::time::Duration;
 
-use axum::{
-    Extension,
-    extract::{State, ws::Message},
-    response::Response,
-};
+use axum::{Extension, extract::State, response::Response};
 use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
+use tungstenite::Message;
 use wiber_api::{role::UserRole, service::ServiceError};
 use wiber_client::{GroupOptions, Subscribe, SubscribeStart};
 use wiber_feeds::Encoding;

@@ -16,8 +16,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
+use wiber_net::websocket::{self, Decoder, Received, Violation};
 
-use super::framing::{self, Decoder, Received, Violation};
 use crate::connections::Connection;
 
 const READ_BYTES: usize = 4 << 10;
@@ -77,19 +77,19 @@ impl Socket {
     }
 
     pub(crate) fn queue_text(&mut self, text: &[u8]) {
-        framing::write(OpCode::Data(Data::Text), text, &mut self.out);
+        websocket::write(OpCode::Data(Data::Text), text, &mut self.out);
     }
 
     pub(crate) fn queue_binary(&mut self, bytes: &[u8]) {
-        framing::write(OpCode::Data(Data::Binary), bytes, &mut self.out);
+        websocket::write(OpCode::Data(Data::Binary), bytes, &mut self.out);
     }
 
     pub(super) fn queue_ping(&mut self) {
-        framing::write(OpCode::Control(Control::Ping), &[], &mut self.out);
+        websocket::write(OpCode::Control(Control::Ping), &[], &mut self.out);
     }
 
     pub(crate) fn queue_pong(&mut self, data: &[u8]) {
-        framing::write(OpCode::Control(Control::Pong), data, &mut self.out);
+        websocket::write(OpCode::Control(Control::Pong), data, &mut self.out);
     }
 
     pub(crate) fn queued_bytes(&self) -> usize {
@@ -128,7 +128,7 @@ impl Socket {
     /// Sends the queued frames and a close frame. Gives up after `CLOSE_TIMEOUT` if the client does not read them.
     pub(crate) async fn close(&mut self, code: u16, reason: &str) {
         let payload = [&code.to_be_bytes(), reason.as_bytes()].concat();
-        framing::write(OpCode::Control(Control::Close), &payload, &mut self.out);
+        websocket::write(OpCode::Control(Control::Close), &payload, &mut self.out);
         // An error is ignored, because the connection is closed next.
         let _ = timeout(CLOSE_TIMEOUT, self.flush()).await;
         if CloseCode::from(code) == CloseCode::Size {

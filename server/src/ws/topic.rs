@@ -2,14 +2,12 @@
 //! connection is lost, the page opens a new socket at the next offset, so no message is missing or repeated.
 
 use async_stream::stream;
-use axum::{
-    extract::{State, ws::Utf8Bytes},
-    response::Response,
-};
+use axum::{extract::State, response::Response};
 use futures_util::{Stream, StreamExt as _};
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::sleep;
+use tungstenite::Utf8Bytes;
 use wiber_api::service::MessageView;
 use wiber_client::SubscribeStart;
 use wiber_feeds::Encoding;

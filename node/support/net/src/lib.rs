@@ -1,5 +1,5 @@
 //! TCP and HTTP code that the node, the gateway and the commands share. It opens a node's ports, accepts connections,
-//! serves HTTP on them, sends requests to a node's admin port, reads secrets, and raises the limit of open files.
+//! serves HTTP and WebSockets on them, sends requests to a node's admin port, reads secrets, and raises the limit of open files.
 
 pub mod accept;
 pub mod admin;
@@ -20,6 +20,7 @@ mod refusal;
 pub mod secrets;
 pub mod signals;
 pub mod vanished;
+pub mod websocket;
 
 pub use wiber_names as names;
 pub use wiber_tls as tls;

@@ -13,7 +13,8 @@ use tungstenite::protocol::frame::{
 const MAX_CONTROL_BYTES: u64 = 125;
 
 /// Appends a whole message of the server to `out`.
-pub(super) fn write(opcode: OpCode, payload: &[u8], out: &mut Vec<u8>) {
+#[expect(clippy::missing_panics_doc, reason = "writing to memory cannot fail")]
+pub fn write(opcode: OpCode, payload: &[u8], out: &mut Vec<u8>) {
     let header = FrameHeader {
         opcode,
         ..FrameHeader::default()
@@ -25,7 +26,7 @@ pub(super) fn write(opcode: OpCode, payload: &[u8], out: &mut Vec<u8>) {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Received {
+pub enum Received {
     Text(String),
     Binary(Vec<u8>),
     /// A part of a long message, if the decoder has `part_bytes`. The last part comes as `Text` or `Binary`.
@@ -38,14 +39,14 @@ pub(crate) enum Received {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Violation {
+pub enum Violation {
     TooLarge,
     NotUtf8,
     Malformed,
 }
 
 /// Turns a client's bytes into messages.
-pub(super) struct Decoder {
+pub struct Decoder {
     pub max_bytes: usize,
     /// If set, the decoder returns a long message in parts of at least this size, instead of collecting it.
     pub part_bytes: Option<usize>,
@@ -55,7 +56,7 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    pub(super) fn new(max_bytes: usize) -> Self {
+    pub fn new(max_bytes: usize) -> Self {
         Self {
             max_bytes,
             part_bytes: None,
@@ -65,12 +66,13 @@ impl Decoder {
     }
 
     /// Returns the buffer to append received bytes to.
-    pub(super) fn buffer(&mut self) -> &mut Vec<u8> {
+    pub fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
     }
 
     /// Takes the next frame. Returns `None` if more bytes are needed.
-    pub(super) fn take_frame(&mut self) -> Result<Option<Received>, Violation> {
+    #[expect(clippy::missing_panics_doc, reason = "writing to memory cannot fail")]
+    pub fn take_frame(&mut self) -> Result<Option<Received>, Violation> {
         let mut cursor = Cursor::new(&self.buffer);
         let Some((header, length)) = FrameHeader::parse(&mut cursor).map_err(|_| Violation::Malformed)?
         else {
