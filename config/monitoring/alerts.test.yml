@@ -140,15 +140,6 @@ tests:
 
   - interval: 1m
     input_series:
-      - { series: 'wiber_group_dead_letters_total{job="wiber-bad",topic="t",group="g"}', values: "0+1x40" }
-      - { series: 'wiber_group_dead_letters_total{job="wiber-good",topic="t",group="g"}', values: "3x25 1 3x13" }
-    promql_expr_test:
-      - expr: count by (job) (ALERTS{alertname="WiberDeadLetters",alertstate="firing"})
-        eval_time: 30m
-        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
-
-  - interval: 1m
-    input_series:
       - { series: 'wiber_schedules_failing{job="wiber-bad"}', values: "1x40" }
       - { series: 'wiber_schedules_failing{job="wiber-good"}', values: "1x20 0x20" }
     promql_expr_test:
@@ -343,20 +334,6 @@ tests:
       - expr: count by (job) (ALERTS{alertname="WiberReloadFailed",alertstate="firing"})
         eval_time: 30m
         exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
-
-  # Nodes of earlier releases do not say whether their disk is filling.
-  - interval: 1m
-    input_series:
-      - { series: 'wiber_disk_free_bytes{job="wiber-bad",instance="a"}', values: "5x40" }
-      - { series: 'wiber_disk_size_bytes{job="wiber-bad",instance="a"}', values: "100x40" }
-      - { series: 'wiber_disk_full_in_seconds{job="wiber-bad",instance="b"}', values: "3600x40" }
-      - { series: 'wiber_disk_free_bytes{job="wiber-good"}', values: "5x40" }
-      - { series: 'wiber_disk_size_bytes{job="wiber-good"}', values: "100x40" }
-      - { series: 'wiber_disk_filling{job="wiber-good"}', values: "0x40" }
-    promql_expr_test:
-      - expr: count by (job) (ALERTS{alertname="WiberDiskFilling",alertstate="firing"})
-        eval_time: 30m
-        exp_samples: [{ labels: '{job="wiber-bad"}', value: 2 }]
 
   # A group's series begin with its first dead letter, so no difference shows it.
   - interval: 1m

@@ -91,11 +91,7 @@ groups:
           description: "Free disk space, or delete records. The node continues by itself."
 
       - alert: WiberDiskFilling
-        # The second part is for nodes of earlier releases.
-        expr: >-
-          (wiber_disk_filling == 1
-          or ((wiber_disk_full_in_seconds < 86400 or wiber_disk_free_bytes < wiber_disk_size_bytes / 10) unless wiber_disk_filling))
-          unless wiber_disk_full == 1
+        expr: wiber_disk_filling == 1 unless wiber_disk_full == 1
         for: 5m
         labels:
           severity: warning
@@ -258,10 +254,7 @@ groups:
           description: "`wiber schedules` shows which ones, and why."
 
       - alert: WiberDeadLetters
-        # The second part is for older nodes. Not `increase`: the count falls and rises again while a restarted node replays its log.
-        expr: |
-          max by (job, topic, group) (wiber_group_trouble_seconds{trouble="dead_letters"})
-            or min by (job, topic, group) (delta(wiber_group_dead_letters_total[10m])) > 0
+        expr: max by (job, topic, group) (wiber_group_trouble_seconds{trouble="dead_letters"})
         labels:
           severity: warning
         annotations:

@@ -2,8 +2,7 @@
 //!
 //! Each subscription, member and waiting pull needs a connection. The first connections are separate TCP connections,
 //! which are fastest. Each further connection is a [channel](wiber_net::channels) within one shared connection to the
-//! node, and so needs no file descriptor. If a node is too old for channels, more TCP connections are opened instead,
-//! and each counts as one waiting client.
+//! node, and so needs no file descriptor.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +16,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, ReadBuf},
-    sync::Semaphore,
+    sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout},
 };
 use wiber_client::{
@@ -33,8 +32,6 @@ use crate::connections::Connections;
 
 /// A failure to connect is cached for this long. Meanwhile, other readers get the same error without a new attempt.
 const FAILURE_LIFETIME: Duration = Duration::from_millis(100);
-/// If a node does not support channels, the gateway asks it again after this time, in case it has been upgraded.
-const REFUSAL_LIFETIME: Duration = Duration::from_secs(10);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_ANSWER_BYTES: usize = 1 << 10;
 
@@ -45,20 +42,18 @@ enum SharedConnection {
     Untried,
     Open(ChannelOpener),
     Failed(io::ErrorKind, String, Instant),
-    Unsupported(Instant),
 }
 
 impl SharedConnection {
     /// Tries to open a channel on this shared connection. Returns `None` if the caller must connect first, or else the
     /// result for [`NodeConnections::channel`].
-    fn channel(&self) -> Option<io::Result<Option<Channel>>> {
+    fn channel(&self) -> Option<io::Result<Channel>> {
         match self {
             Self::Untried => None,
-            Self::Open(opener) => opener.open().map(|channel| Ok(Some(channel))),
+            Self::Open(opener) => opener.open().map(Ok),
             Self::Failed(kind, text, at) => {
                 (at.elapsed() < FAILURE_LIFETIME).then(|| Err(io::Error::new(*kind, text.clone())))
             }
-            Self::Unsupported(at) => (at.elapsed() < REFUSAL_LIFETIME).then_some(Ok(None)),
         }
     }
 }
@@ -69,18 +64,16 @@ type SharedSlot = Arc<tokio::sync::RwLock<SharedConnection>>;
 
 struct NodeConnections {
     connector: Connector,
-    clients: Arc<Connections>,
     direct: Arc<Semaphore>,
     shared: Mutex<BTreeMap<(String, u16), SharedSlot>>,
 }
 
 /// Returns the gateway's client of the cluster.
-pub(crate) fn client(config: &ClusterConfig, clients: &Arc<Connections>) -> Client {
+pub(crate) fn client(config: &ClusterConfig, clients: &Connections) -> Client {
     let (connector, mut options) = (wiber_net::login::connector(), ClientOptions::default());
     options.connect_timeout *= connector.round_trips();
     let outside = NodeConnections {
         connector,
-        clients: clients.clone(),
         direct: Arc::new(Semaphore::new(clients.limits.direct)),
         shared: Mutex::default(),
     };
@@ -98,15 +91,13 @@ async fn open_shared(connector: &Connector, node: &NodeSpec) -> io::Result<Share
     if answer == channels::ACCEPTED {
         return Ok(SharedConnection::Open(ChannelOpener::start(incoming, outgoing)));
     }
-    match String::from_utf8_lossy(&answer).trim_end() {
-        "ERR unknown" => Ok(SharedConnection::Unsupported(Instant::now())),
-        other => Err(io::Error::other(other.trim_start_matches("ERR ").to_owned())),
-    }
+    let answer = String::from_utf8_lossy(&answer);
+    Err(io::Error::other(answer.trim_end().trim_start_matches("ERR ")))
 }
 
 impl NodeConnections {
-    /// Opens a channel on the shared connection to `node`. Returns `None` if the node is too old for channels.
-    async fn channel(&self, node: &NodeSpec) -> io::Result<Option<Channel>> {
+    /// Opens a channel on the shared connection to `node`.
+    async fn channel(&self, node: &NodeSpec) -> io::Result<Channel> {
         let slot = self
             .shared
             .lock()
@@ -135,15 +126,6 @@ impl NodeConnections {
             shared = opening.await?;
         }
     }
-
-    async fn connect_direct(
-        &self,
-        node: &NodeSpec,
-        permit: impl Send + Unpin + 'static,
-    ) -> io::Result<(Incoming, Outgoing, bool)> {
-        let (incoming, outgoing) = self.connect(node).await?;
-        Ok((Box::new(CountedReader(incoming, permit)), outgoing, false))
-    }
 }
 
 impl Outside for NodeConnections {
@@ -154,21 +136,19 @@ impl Outside for NodeConnections {
     fn connect_reader<'a>(&'a self, node: &'a NodeSpec) -> ConnectingReader<'a> {
         Box::pin(async move {
             if let Ok(permit) = self.direct.clone().try_acquire_owned() {
-                return self.connect_direct(node, permit).await;
+                let (incoming, outgoing) = self.connect(node).await?;
+                let counted = CountedReader {
+                    incoming,
+                    _permit: permit,
+                };
+                return Ok((Box::new(counted) as Incoming, outgoing, false));
             }
-            if let Some(channel) = self.channel(node).await? {
-                return Ok((
-                    Box::new(channel.clone()) as Incoming,
-                    Box::new(channel) as Outgoing,
-                    true,
-                ));
-            }
-            let descriptor = self.clients.acquire_descriptor().await.ok_or_else(|| {
-                io::Error::other(
-                    "the gateway has too many connections, and this node is too old to share one: upgrade it",
-                )
-            })?;
-            self.connect_direct(node, descriptor).await
+            let channel = self.channel(node).await?;
+            Ok((
+                Box::new(channel.clone()) as Incoming,
+                Box::new(channel) as Outgoing,
+                true,
+            ))
         })
     }
 
@@ -188,14 +168,17 @@ impl fmt::Debug for NodeConnections {
 }
 
 /// The receiving half of a connection. It holds the permit that accounts for the connection's file descriptor.
-struct CountedReader<P>(Incoming, P);
+struct CountedReader {
+    incoming: Incoming,
+    _permit: OwnedSemaphorePermit,
+}
 
-impl<P: Unpin> AsyncRead for CountedReader<P> {
+impl AsyncRead for CountedReader {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, into)
+        Pin::new(&mut self.incoming).poll_read(context, into)
     }
 }

@@ -59,9 +59,8 @@ struct BeginResponse {
 struct Progress {
     raft_id: RaftId,
     clean_before: u64,
-    /// Absent for nodes of older versions.
     cleans_up_to: Option<u64>,
-    /// How much the erasure has yet to read. Absent for nodes of older versions.
+    /// How much the erasure has yet to read.
     bytes_left: Option<u64>,
 }
 

@@ -161,8 +161,7 @@ fn reparse_as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<A
     }
     let root = Args::command();
     let command = root.find_subcommand(&words[1])?;
-    // Read an action word as a name only if an earlier version accepted it as one. This excludes `groups seek`, `groups
-    // delete` and `queues set`, where a missing argument stays an error.
+    // For `groups seek`, `groups delete` and `queues set`, a missing argument stays an error.
     let is_action = |word: &OsString| {
         command.find_subcommand(word).is_some()
             && !(command.get_name() == "groups" && (word == "seek" || word == "delete"))

@@ -29,8 +29,6 @@ pub(crate) struct ReloadOptions {
 #[derive(Deserialize)]
 struct Reloaded {
     needs_restart: Vec<String>,
-    /// Empty for nodes of older versions, which do not compare their configuration files.
-    #[serde(default)]
     differences: Vec<Difference>,
 }
 

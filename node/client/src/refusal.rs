@@ -106,11 +106,7 @@ pub(crate) fn explain_answer(line: &str) -> String {
     }
 }
 
-/// Returns whether `line` shows that the node is too old for a command. The client validates each command before
-/// sending, so only an older node answers with a command's usage text.
+/// Returns whether `line` shows that the node is too old for a command.
 pub(crate) fn is_from_old_node(line: &str) -> bool {
-    let verb = line
-        .strip_prefix("ERR usage: ")
-        .and_then(|usage| usage.split_once(" <topic>"));
-    line == "ERR unknown" || matches!(verb, Some(("PUBLISH" | "READ" | "SUBSCRIBE", _)))
+    line == "ERR unknown"
 }

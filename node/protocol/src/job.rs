@@ -77,8 +77,7 @@ pub struct JobOptions {
     /// If true, a duplicate id fails the whole batch, with the same answer as for a plain message. Cannot be combined
     /// with `unique`.
     pub is_sole: bool,
-    /// If true, the job can replace only delayed jobs of the same user, even if the user has the right `manage`. This
-    /// option needs nodes of version 0.4.0.
+    /// If true, the job can replace only delayed jobs of the same user, even if the user has the right `manage`.
     pub only_own: bool,
 }
 

@@ -25,7 +25,7 @@ use wiber_broker::{
     },
     streams::NatsNode,
 };
-use wiber_protocol::{ids::RaftId, membership::Member, pattern::Pattern, record::MAX_BODY_BYTES};
+use wiber_protocol::{ids::RaftId, membership::Member, pattern::Pattern};
 
 use super::{
     Hub, RegisteredConnection,
@@ -37,11 +37,8 @@ use super::{
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How many empty frames an idle side of the connection sends as keepalives within [`wiber_broker::Timings::silence`].
 const KEEPALIVES_PER_TIMEOUT: u32 = 3;
-/// The first frame that a node sends after accepting a connection, to show that it supports the operations `TO`,
-/// `WEIGHT` and `NODE`. Earlier releases send an empty first frame instead.
-const EXTENDED_OPS_GREETING: &[u8] = b"+";
-/// Like `EXTENDED_OPS_GREETING`, for a node that also accepts the largest messages.
-const LARGE_MESSAGES_GREETING: &[u8] = b"++";
+/// The first frame that a node sends after accepting a connection. The previous release reads it.
+const GREETING: &[u8] = b"++";
 
 const CONNECTION_REPLACED_REASON: &str = "the other node has opened a newer connection";
 
@@ -90,16 +87,8 @@ async fn connect(hub: &Hub, node: &NatsNode, id: RaftId, member: &Member) -> any
     };
     let silence = node.timings().silence;
     // Wait for the member's first frame, which shows that it has accepted the connection.
-    let first = next_frame(&mut frames_in, silence).await?;
-    let max_body_bytes = match () {
-        () if first.starts_with(LARGE_MESSAGES_GREETING) => op::MAX_NODE_BODY_BYTES,
-        () if first.starts_with(EXTENDED_OPS_GREETING) => 2 * MAX_BODY_BYTES,
-        () => MAX_BODY_BYTES,
-    };
-    let outbox = hub
-        .router
-        .lock()
-        .open_link_to(id, first.starts_with(EXTENDED_OPS_GREETING), max_body_bytes);
+    next_frame(&mut frames_in, silence).await?;
+    let outbox = hub.router.lock().open_link_to(id);
     let CloseOutboxOnDrop(outbox, _) = &CloseOutboxOnDrop(outbox, hub);
     let listening = async {
         loop {
@@ -143,11 +132,7 @@ async fn send(
     outbox: Option<&Outbox>,
     silence: Duration,
 ) -> anyhow::Result<Infallible> {
-    let mut frame = Bytes::from_static(if outbox.is_none() {
-        LARGE_MESSAGES_GREETING
-    } else {
-        b""
-    });
+    let mut frame = Bytes::from_static(if outbox.is_none() { GREETING } else { b"" });
     loop {
         frames.send(frame).await?;
         let next = async {

@@ -126,7 +126,7 @@ impl WaitingPlaces {
         for (name, help, value) in [
             (
                 "waiting_used",
-                "Places that waiting clients take, with their log files and connections to older nodes.",
+                "Places that waiting clients take, with their log files.",
                 self.all.used(),
             ),
             (

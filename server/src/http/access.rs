@@ -163,22 +163,7 @@ pub(super) async fn check(
             if let Some(grant) = grant {
                 request.extensions_mut().insert(grant);
             }
-            // Earlier versions stored the access token itself in the browser's cookie. Replace such a cookie with a
-            // session cookie.
-            let is_browser = accepts_html(&request) && !request.headers().contains_key(header::AUTHORIZATION);
-            let old = login
-                .sent
-                .iter()
-                .find(|sent| is_browser && access.keyring.grant(sent).is_some());
-            let cookie = match old {
-                Some(token) => login.change_session(token).await,
-                None => None,
-            };
-            (
-                cookie.map(|cookie| [(header::SET_COOKIE, cookie)]),
-                next.run(request).await,
-            )
-                .into_response()
+            next.run(request).await
         }
         Err(denied) if accepts_html(&request) => login.refuse(&request, &denied),
         Err(denied) => {

@@ -147,23 +147,6 @@ fn clients_on_a_shared_connection_outlive_their_node_and_a_gone_pull_costs_no_at
 }
 
 #[test]
-fn a_node_without_channels_gets_a_connection_for_each_client() {
-    let mut home = TestGateway::without_gateway(1);
-    home.start_gateway_with_open_files(OPEN_FILES);
-    home.set_fake_behaviour("n1", "subscribed");
-    std::fs::write(home.node_folder("n1").join("subscribed"), "OK subscribed all 1\n").unwrap();
-    home.post("/cluster/start", "");
-    let _sockets: Vec<_> = (0..20).map(|_| socket(&home, "all")).collect();
-    // Each socket takes a place. So does each connection to the node after the first eight. The sockets have 20 of
-    // them, and the witness has one as soon as it has found the node.
-    let expected = 20 + (20 + 1 - 8);
-    let used = wait_for("the witness is connected", TIMEOUT, || {
-        Some(gateway_metric(&home, "waiting_used")).filter(|used| *used >= expected)
-    });
-    assert_eq!(used, expected);
-}
-
-#[test]
 fn a_connection_is_refused_only_if_all_others_are_in_a_request() {
     let mut home = TestGateway::without_gateway(1);
     home.start_gateway_with_open_files(OPEN_FILES);

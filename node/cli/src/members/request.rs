@@ -36,7 +36,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Deserialize)]
 struct Detail {
     detail: String,
-    /// Whether it is certain that nothing was changed. Nodes of earlier versions do not send this field.
+    /// Whether it is certain that nothing was changed.
     #[serde(default)]
     unchanged: bool,
 }

@@ -96,7 +96,7 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
     print_lines(&[ExportBoundary::End { records }])
 }
 
-/// Warns once if the export has a room. Ignores errors, because an older node cannot list rooms.
+/// Warns once if the export has a room. Ignores errors, because the user may lack the right to list rooms.
 async fn warn_of_rooms(client: &Client, pattern: &str) -> Option<()> {
     let (pattern, mut after) = (Pattern::new(pattern).ok()?, None::<String>);
     loop {

@@ -88,7 +88,7 @@ impl Watcher {
                 GroupList { deferred, .. } = groups;
                 attention
             }
-            // Treat a permanent refusal as "nothing to report", because older nodes have no such reports.
+            // Treat a permanent refusal as "nothing to report", because the user may lack the right to read the reports.
             Ok(Err(refusal)) if !refusal.may_pass => Attention::default(),
             _ => Attention {
                 items: vec![AttentionItem::new(

@@ -12,7 +12,7 @@ use wiber_protocol::ids::RaftId;
 use super::{
     COPY_WORK_BYTES, ConnectionId, Key, OBSERVER_GROUP_PREFIX, Options, RemoteEnd, Router, Subscribers,
 };
-use crate::nats::op::Message;
+use crate::nats::op::{MAX_NODE_BODY_BYTES, Message};
 
 /// The receivers of one message.
 #[derive(Default)]
@@ -154,11 +154,10 @@ impl Router {
         }
         let shared = self.memory.shared_copy_if_large(message.body);
         for (node, queues) in nodes {
-            let (bytes, is_redirected) = (message.body.len(), to != message.subject);
             let link = self
                 .links
                 .link_with_space(node)
-                .filter(|link| bytes <= link.max_body_bytes && (link.is_extended || !is_redirected));
+                .filter(|_| message.body.len() <= MAX_NODE_BODY_BYTES);
             let Some(outbox) = link.map(|link| &link.outbox) else {
                 increment(&self.counters.nats_dropped);
                 continue;
@@ -166,7 +165,7 @@ impl Router {
             for queue in queues {
                 outbox.push(&format!("QUEUE {queue}\r\n"));
             }
-            if is_redirected {
+            if to != message.subject {
                 outbox.push(&format!("TO {to}\r\n"));
             }
             outbox.push_message(message, None, shared.as_ref());

@@ -15,10 +15,6 @@ pub(super) const MAX_NODE_BACKLOG: usize = 32 << 20;
 
 pub(super) struct Link {
     pub outbox: Arc<Outbox>,
-    /// Whether the other node supports the operations `TO`, `WEIGHT` and `NODE`.
-    pub is_extended: bool,
-    /// The largest message body that the other node accepts. It can exceed the limit for clients.
-    pub max_body_bytes: usize,
 }
 
 #[derive(Default)]
@@ -62,17 +58,10 @@ impl Links {
         self.all.values().for_each(|link| link.send_line(line));
     }
 
-    fn announce_extended(&self, line: &str) {
-        self.all
-            .values()
-            .filter(|link| link.is_extended)
-            .for_each(|link| link.send_line(line));
-    }
-
     /// Tells the other nodes how many members a queue group has here.
     pub(super) fn announce_group_size(&self, queue: &str, subscribers: &Subscribers) {
         if !queue.is_empty() {
-            self.announce_extended(&weight_line(subscribers));
+            self.announce(&weight_line(subscribers));
         }
     }
 }
@@ -80,20 +69,13 @@ impl Links {
 impl Router {
     /// Returns the outbox for a new connection to `node`. The outbox is prefilled with all subscriptions of this node's
     /// clients.
-    pub(in crate::nats) fn open_link_to(
-        &mut self,
-        node: RaftId,
-        is_extended: bool,
-        max_body_bytes: usize,
-    ) -> Arc<Outbox> {
+    pub(in crate::nats) fn open_link_to(&mut self, node: RaftId) -> Arc<Outbox> {
         let outbox = Outbox::new(self.memory.clone());
-        if is_extended {
-            outbox.push(&self.links.presence);
-        }
+        outbox.push(&self.links.presence);
         for (pattern, queues) in self.subscribers.iter() {
             for (queue, subscribers) in queues.iter().filter(|(_, found)| !found.clients.is_empty()) {
                 outbox.push(&subscribe_line(pattern, queue, subscribers.announced));
-                if is_extended && !queue.is_empty() {
+                if !queue.is_empty() {
                     outbox.push(&weight_line(subscribers));
                 }
             }
@@ -103,8 +85,6 @@ impl Router {
             node,
             Link {
                 outbox: outbox.clone(),
-                is_extended,
-                max_body_bytes,
             },
         );
         outbox
@@ -114,7 +94,7 @@ impl Router {
     pub(in crate::nats) fn set_presence(&mut self, json: &str) {
         let line = format!("NODE {json}\r\n");
         if line != self.links.presence {
-            self.links.announce_extended(&line);
+            self.links.announce(&line);
             self.links.presence = line;
         }
     }

@@ -43,11 +43,11 @@ fn other_nodes_hear_of_the_first_subscriber_and_of_the_last() {
     let mut router = Router::new(Arc::default());
     let [(a, _), (b, _)] = [(); 2].map(|()| router.add_client());
     subscribe(&mut router, a, "x.*", "", "1");
-    let node = router.open_link_to(RaftId(2), false, 1 << 20);
+    let node = router.open_link_to(RaftId(2));
     subscribe(&mut router, b, "x.*", "", "1");
     subscribe(&mut router, b, "x.*", "q", "2");
     router.remove(a);
-    assert_eq!(drain_as_text(&node), "SUB x.*  3|SUB x.* q 4|");
+    assert_eq!(drain_as_text(&node), "SUB x.*  3|SUB x.* q 4|WEIGHT 4 1|");
     router.remove(b);
     assert_eq!(drain_as_text(&node), "UNSUB 3|UNSUB 4|");
     assert_eq!(
@@ -62,10 +62,7 @@ fn a_node_gets_a_message_once_with_the_queue_groups_that_it_must_serve() {
     let (client, outbox) = router.add_client();
     subscribe(&mut router, client, "x.*", "here", "1");
     subscribe(&mut router, client, "x.y", "here", "1b");
-    let (from_node, to_node) = (
-        router.add_node(RaftId(2)),
-        router.open_link_to(RaftId(2), false, 1 << 20),
-    );
+    let (from_node, to_node) = (router.add_node(RaftId(2)), router.open_link_to(RaftId(2)));
     for (sid, (subject, queue)) in [("x.*", ""), ("x.>", ""), ("x.y", "here"), ("x.y", "there")]
         .iter()
         .enumerate()
@@ -122,10 +119,7 @@ fn subscriptions_beyond_the_limit_are_refused() {
 fn a_stalled_client_is_disconnected_and_messages_for_a_stalled_node_are_dropped() {
     let mut router = Router::new(Arc::default());
     let [(slow, slow_outbox), (fast, fast_outbox)] = [(); 2].map(|()| router.add_client());
-    let (from_node, to_node) = (
-        router.add_node(RaftId(2)),
-        router.open_link_to(RaftId(2), false, 1 << 20),
-    );
+    let (from_node, to_node) = (router.add_node(RaftId(2)), router.open_link_to(RaftId(2)));
     for id in [slow, fast, from_node] {
         subscribe(&mut router, id, "x", "", "1");
     }
@@ -181,7 +175,7 @@ fn a_message_to_many_subscribers_ends_the_turn() {
 
 #[test]
 fn a_closed_outbox_knows_how_many_messages_it_has_not_sent() {
-    let outbox = Router::new(Arc::default()).open_link_to(RaftId(2), false, 1 << 20);
+    let outbox = Router::new(Arc::default()).open_link_to(RaftId(2));
     let push = |count| (0..count).for_each(|_| outbox.push_message(&message("x", &[0; 1_000]), None, None));
     push(50);
     drain_as_text(&outbox);
@@ -206,10 +200,7 @@ fn a_new_connection_of_a_node_replaces_its_earlier_one() {
 fn an_observer_gets_copies_but_is_no_receiver() {
     let mut router = Router::new(Arc::default());
     let (observer, outbox) = router.add_client();
-    let (from_node, to_node) = (
-        router.add_node(RaftId(2)),
-        router.open_link_to(RaftId(2), true, 1 << 20),
-    );
+    let (from_node, to_node) = (router.add_node(RaftId(2)), router.open_link_to(RaftId(2)));
     for id in [observer, from_node] {
         subscribe(&mut router, id, ">", &format!("{OBSERVER_GROUP_PREFIX}{id}"), "1");
     }

@@ -24,7 +24,7 @@ use self::channel::{FrameKind, MAX_DATA_BYTES, Shared};
 
 /// The first line of a connection that carries channels.
 pub const REQUEST: &[u8] = b"CHANNELS\n";
-/// The answer of a node that serves channels. An older node answers `ERR unknown`.
+/// The answer of a node that serves channels.
 pub const ACCEPTED: &[u8] = b"OK channels\n";
 
 /// The client sends a ping when the node has been silent for this long.

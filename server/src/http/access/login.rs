@@ -111,7 +111,7 @@ impl Login<'_> {
     }
 
     /// Ends the browser's session. If `token` is valid, starts a new session and returns its `Set-Cookie` value.
-    pub(super) async fn change_session(&self, token: &str) -> Option<String> {
+    async fn change_session(&self, token: &str) -> Option<String> {
         let (keyring, sent, token) = (self.access.keyring.clone(), self.sent.clone(), token.to_owned());
         // The blocking task fails only during a shutdown.
         let session = tokio::task::spawn_blocking(move || keyring.change_session(&sent, &token))

@@ -2,9 +2,10 @@
 //! the lines that the test has prepared.
 
 use tokio::{
-    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
+    io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader},
     net::TcpStream,
 };
+use wiber_net::channels;
 use wiber_protocol::{
     command::Command,
     line::{ConnectionCommand, JobRequest, Reply},
@@ -15,12 +16,28 @@ use super::Node;
 impl Node {
     /// Answers the commands of a connection until it ends.
     pub(super) async fn serve_line_protocol(self, stream: TcpStream) -> std::io::Result<()> {
-        let (mut stream, mut line) = (BufReader::new(stream), String::new());
+        let mut stream = BufReader::new(stream);
+        if !stream.fill_buf().await?.starts_with(channels::REQUEST) {
+            return self.answer_commands(stream).await;
+        }
+        stream.consume(channels::REQUEST.len());
+        stream.write_all(channels::ACCEPTED).await?;
+        let (input, output) = tokio::io::split(stream);
+        let accept = |channel| {
+            drop(tokio::spawn(
+                self.clone().answer_commands(BufReader::new(channel)),
+            ));
+        };
+        channels::serve(input, output, accept).await;
+        Ok(())
+    }
+
+    async fn answer_commands(
+        self,
+        mut stream: BufReader<impl AsyncRead + AsyncWrite + Unpin>,
+    ) -> std::io::Result<()> {
+        let mut line = String::new();
         while stream.read_line(&mut line).await? > 0 {
-            // Refuse `CHANNELS`, like a node of an earlier release.
-            if line == "CHANNELS\n" {
-                return stream.write_all(b"ERR unknown\n").await;
-            }
             let command = Command::parse(line.trim_end().as_bytes())
                 .unwrap_or_else(|error| panic!("the gateway has sent the invalid line {line:?}: {error:?}"));
             if let Command::Publish(publish) = &command {

@@ -132,15 +132,7 @@ fn a_session_outlives_a_restart_and_ends_alone() {
             .to_owned()
     };
     let first = session(home.get(&format!("/?token={}", token(&home, "look"))));
-    // Earlier versions stored the token itself in the cookie.
-    let old = format!("wiber-80={}", token(&home, "look"));
-    let second = session(send_request(
-        home.port,
-        "GET",
-        "/",
-        &[("cookie", &old), ("accept", "text/html")],
-        "",
-    ));
+    let second = session(home.get(&format!("/?token={}", token(&home, "look"))));
     let statuses = |home: &TestGateway| {
         [&first, &second]
             .map(|cookie| send_request(home.port, "GET", "/api/cluster", &[("cookie", cookie)], "").status)
