@@ -71,10 +71,10 @@ impl Inner {
         // Retries end at this time, because an election is normally over by then.
         let again_until = until.min(Instant::now() + self.options.attempt_timeout);
         let mut backoff = self.backoff();
-        // The errors from the previous round of asking all nodes. After a timeout, the caller gets these errors,
-        // because the timeout might have cut the last round short.
+        // The errors from the last round that had enough time. Later rounds only show that the nodes are silent.
         let mut failed = None;
         loop {
+            let has_time = until.saturating_duration_since(Instant::now()) > self.options.read_timeout / 2;
             let judge = |mut answer: Answer| {
                 let cluster = answer.cluster.take();
                 Ok(judge_page_answer(&read.topic, answer)?.map(|page| (page, cluster)))
@@ -90,7 +90,9 @@ impl Inner {
             if !reasons.is_any_reached() {
                 return Err(self.unavailable_error(&reasons));
             }
-            failed = Some(reasons);
+            if has_time {
+                failed = Some(reasons);
+            }
             sleep(backoff.next().min(left)).await;
         }
     }

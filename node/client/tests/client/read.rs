@@ -137,8 +137,12 @@ async fn without_a_majority_the_error_starts_with_the_live_nodes_answer() {
     let script = async {
         let mut conn = node.accept().await;
         tokio::spawn(async move {
+            // The last attempts have too little time for an answer.
+            let began = std::time::Instant::now();
             while conn.receive().await.is_some() {
-                conn.send("ERR unavailable no majority answered in time").await;
+                if began.elapsed() < Duration::from_millis(700) {
+                    conn.send("ERR unavailable no majority answered in time").await;
+                }
             }
         });
         let mut conn = node.accept().await;
