@@ -59,6 +59,8 @@ def a_bucket_is_reached_through_a_proxy(lab: Lab, has_tls: float) -> None:
         code, said = lab.run("backup", "--list", PLACE, "--proxy", url)
         assert code and hint in said and "secret" not in said, said
         assert hint != "407" or tls or f"the proxy {proxy.address}" in said, said
+    code, said = cluster.run("backup", "--follow", PLACE, "--proxy", f"ada:secret@{proxy.address}")
+    assert code and "407" in said, said
     lab.variables["WIBER_S3_PROXY"] = f"http://ada:se%40cret@{proxy.address}"
     cluster.ok("pub", "journal", "one")
     follow(cluster, PLACE)

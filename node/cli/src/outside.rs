@@ -1,6 +1,6 @@
 //! Connections to servers that are not Wiber's: an object store, or a NATS server.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use tokio::{
@@ -11,8 +11,9 @@ use tokio::{
 use tokio_rustls::{
     TlsConnector,
     rustls::{
-        ClientConfig, RootCertStore,
+        ClientConfig,
         pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _},
+        sign::{CertifiedKey, SingleCertAndKey},
     },
 };
 
@@ -35,37 +36,34 @@ fn strip_brackets(host: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-/// Returns the TLS settings of a client that trusts the CAs in the file `ca`, or else the system's CAs. `identity` names the files
-/// of a client certificate and its key.
+fn read(path: &Path) -> anyhow::Result<String> {
+    let text = fs::read(path).map(|bytes| wiber_net::secrets::decode_text(&bytes));
+    text.with_context(|| format!("cannot read {}", path.display()))
+}
+
+fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+    let all = CertificateDer::pem_slice_iter(read(path)?.as_bytes()).collect::<Result<Vec<_>, _>>();
+    all.with_context(|| format!("cannot read certificates from {}", path.display()))
+}
+
+/// Returns the TLS settings of a client that trusts the CAs in the file `ca`, or else the system's CAs. `identity` names
+/// the files of a client certificate and its key.
 pub(crate) fn tls(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> anyhow::Result<ClientConfig> {
-    let read = |path: &Path| {
-        let text = fs::read(path).map(|bytes| wiber_net::secrets::decode_text(&bytes));
-        text.with_context(|| format!("cannot read {}", path.display()))
-    };
-    let certificates = |path: &Path| {
-        let all = CertificateDer::pem_slice_iter(read(path)?.as_bytes()).collect::<Result<Vec<_>, _>>();
-        all.with_context(|| format!("cannot read certificates from {}", path.display()))
-    };
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match ca {
+    let roots = match ca {
         Some(path) => certificates(path)?,
         None => rustls_native_certs::load_native_certs().certs,
-    });
+    };
     ensure!(
         !roots.is_empty(),
         "there is no CA to trust: name a file with one, or install ca-certificates"
     );
-    let config = ClientConfig::builder_with_provider(wiber_tls::provider())
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots);
-    let config = match identity {
-        Some((certificate, key)) => {
-            let key = PrivateKeyDer::from_pem_slice(read(key)?.as_bytes())
-                .with_context(|| format!("cannot read a private key from {}", key.display()))?;
-            config.with_client_auth_cert(certificates(certificate)?, key)?
-        }
-        None => config.with_no_client_auth(),
-    };
+    let mut config = wiber_tls::web_config(roots)?;
+    if let Some((certificate, key)) = identity {
+        let key = PrivateKeyDer::from_pem_slice(read(key)?.as_bytes())
+            .with_context(|| format!("cannot read a private key from {}", key.display()))?;
+        let own = CertifiedKey::from_der(certificates(certificate)?, key, &wiber_tls::provider())?;
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(own));
+    }
     Ok(config)
 }
 

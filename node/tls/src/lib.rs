@@ -21,5 +21,5 @@ pub use crate::{
     node::{NodeTls, can_name},
     plain::NO_TLS_ALERT,
     stream::{Chain, Halves, Stream},
-    web::web_config,
+    web::{web_config, web_failure},
 };

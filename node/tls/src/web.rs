@@ -1,6 +1,6 @@
 //! TLS for requests to web servers, which trusts what curl does.
 
-use std::{io, sync::Arc};
+use std::{error, io, sync::Arc};
 
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
@@ -30,6 +30,34 @@ pub fn web_config(roots: Vec<CertificateDer<'static>>) -> io::Result<ClientConfi
         config.dangerous().set_certificate_verifier(Arc::new(verifier));
     }
     Ok(config)
+}
+
+/// Describes the innermost cause of `error`. The outer ones have the URL, which can hold a secret.
+/// `ca_variable` names the file of trusted certificates.
+pub fn web_failure(mut error: &(dyn error::Error + 'static), ca_variable: &str) -> String {
+    loop {
+        // `source` skips the error that an I/O error wraps.
+        let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        match wrapped
+            .map(|inner| inner as &dyn error::Error)
+            .or_else(|| error.source())
+        {
+            Some(inner) => error = inner,
+            None => break,
+        }
+    }
+    match error.downcast_ref() {
+        Some(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
+            format!(
+                "no trusted CA has signed its certificate; name the CA's certificate, or this one, in {ca_variable}"
+            )
+        }
+        Some(Error::InvalidCertificate(fault @ CertificateError::NotValidForNameContext { .. })) => {
+            format!("{fault}; the certificate must have the URL's host in its subjectAltName")
+        }
+        Some(Error::InvalidMessage(_)) => "the answer is not TLS; use http:// for this port".to_owned(),
+        _ => error.to_string(),
+    }
 }
 
 /// Returns whether the subject of `certificate` has `name` as its common name (RFC 5280, section 4.1.2.6).

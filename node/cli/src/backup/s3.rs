@@ -85,6 +85,10 @@ fn locate(name: &str, profile: &Profile) -> anyhow::Result<rusty_s3::Bucket> {
     let url = url.with_context(|| {
         format!("AWS_ENDPOINT_URL must be a URL such as https://s3.example.org, not {endpoint}")
     })?;
+    ensure!(
+        url.username().is_empty() && url.password().is_none(),
+        "AWS_ENDPOINT_URL takes no login; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+    );
     let host = url.host_str().unwrap_or_default().to_owned();
     rusty_s3::Bucket::new(url, style, name.to_owned(), region)
         .ok()

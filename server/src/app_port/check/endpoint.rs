@@ -1,7 +1,6 @@
 //! Posts to the URL of the check.
 
 use std::{
-    error::Error,
     io,
     net::{Ipv4Addr, Ipv6Addr},
     time::Duration,
@@ -13,8 +12,8 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use reqwest::{Body, Client, Proxy, Response, redirect::Policy};
 use tokio::{sync::Semaphore, time::timeout};
-use tokio_rustls::rustls::{self, CertificateError};
 use url::Url;
+use wiber_tls::web_failure;
 
 use super::signing::Headers;
 
@@ -26,6 +25,7 @@ const MAX_IDLE_CONNECTIONS: usize = 64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The addresses of a host share this time, so that a dead first one leaves time for the next.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_600);
+const CA_VARIABLE: &str = "SSL_CERT_FILE";
 const MAX_HEADERS: usize = 1_000;
 /// An answer's body counts as empty if it is larger, or takes longer.
 const MAX_BODY_BYTES: usize = 16 << 10;
@@ -113,7 +113,7 @@ impl Endpoint {
         let mut answer = send().await;
         // The backend may have closed an idle connection at that moment.
         if let Some(error) = answer.as_ref().err().filter(|error| !error.is_connect()) {
-            tracing::debug!("repeating a check: {}", cause_of(error));
+            tracing::debug!("repeating a check: {}", web_failure(error, CA_VARIABLE));
             answer = send().await;
         }
         let response = answer.map_err(|error| {
@@ -122,7 +122,7 @@ impl Endpoint {
                 true => "cannot connect",
                 false => "no answer",
             };
-            anyhow!("{step}: {}", cause_of(&error))
+            anyhow!("{step}: {}", web_failure(&error, CA_VARIABLE))
         })?;
         let status = response.status();
         let reading = timeout(BODY_TIMEOUT, read_body(response));
@@ -138,29 +138,4 @@ impl Endpoint {
 async fn read_body(response: Response) -> Option<Bytes> {
     let body = Limited::new(Body::from(response), MAX_BODY_BYTES);
     Some(body.collect().await.ok()?.to_bytes())
-}
-
-/// Describes the innermost cause of `error`. The outer ones have the URL, which can hold a secret.
-fn cause_of(mut error: &(dyn Error + 'static)) -> String {
-    loop {
-        // `source` skips the error that an I/O error wraps.
-        let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-        match wrapped
-            .map(|inner| inner as &dyn Error)
-            .or_else(|| error.source())
-        {
-            Some(inner) => error = inner,
-            None => break,
-        }
-    }
-    match error.downcast_ref() {
-        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            "no trusted CA has signed its certificate; name the CA's certificate, or this one, in SSL_CERT_FILE".to_owned()
-        }
-        Some(rustls::Error::InvalidCertificate(fault @ CertificateError::NotValidForNameContext { .. })) => {
-            format!("{fault}; the certificate must have the URL's host in its subjectAltName")
-        }
-        Some(rustls::Error::InvalidMessage(_)) => "the answer is not TLS; use http:// for this port".to_owned(),
-        _ => error.to_string(),
-    }
 }

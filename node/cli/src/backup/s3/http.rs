@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::{Method, Response};
@@ -15,7 +15,7 @@ use tokio_rustls::rustls::ClientConfig;
 use url::Url;
 
 use super::proxy;
-use crate::runtime;
+use crate::{backup::troubles::PermanentError, runtime};
 
 pub(super) const CHECKSUM_HEADER: &str = "content-md5";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -85,7 +85,7 @@ impl Http {
         let patience = |bytes: u64| TIMEOUT + Duration::from_secs(bytes / SLOWEST_BYTES_PER_S);
         self.runtime.block_on(async {
             let sent_bytes = upload.map_or(0, |(body, _)| body.len() as u64);
-            let answer = timeout(patience(sent_bytes), request.send())
+            let answer = timeout(CONNECT_TIMEOUT + patience(sent_bytes), request.send())
                 .await
                 .context("the server is silent")?
                 .map_err(|error| self.describe(error, url))?;
@@ -113,14 +113,18 @@ impl Http {
             ),
             None => format!("cannot connect to {}", address(url)),
         };
-        let cause = anyhow::Error::new(error.without_url()).root_cause().to_string();
-        // hyper keeps the type of this error private.
-        let hint = if cause.ends_with("proxy authorization required") {
-            format!(" (407){}", proxy::LOGIN_HINT)
-        } else {
-            String::new()
-        };
-        anyhow::anyhow!("{step}: {cause}{hint}")
+        let cause = wiber_tls::web_failure(&error.without_url(), "AWS_CA_BUNDLE");
+        // hyper keeps the type of a tunnel's error private, and does not tell the status of other refusals.
+        match cause.strip_prefix("tunnel error: ") {
+            Some("proxy authorization required") => {
+                anyhow!(PermanentError(format!(
+                    "{step}: it answers 407{}",
+                    proxy::LOGIN_HINT
+                )))
+            }
+            Some("unsuccessful") => anyhow!("{step}: it forbids this tunnel, or cannot reach the server"),
+            _ => anyhow!("{step}: {cause}"),
+        }
     }
 }
 

@@ -6,8 +6,7 @@ use url::{Position, Url};
 
 use super::profile::first_env_value;
 
-pub(super) const LOGIN_HINT: &str =
-    "; put the proxy's user and password into WIBER_S3_PROXY, as in http://user:password@host:3128";
+pub(super) const LOGIN_HINT: &str = "; put the proxy's URL, with its user and password, into WIBER_S3_PROXY";
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ProxyOptions {
