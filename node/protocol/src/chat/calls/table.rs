@@ -165,6 +165,10 @@ const fn call<A: Arguments + Described>(name: &'static str) -> Call {
 
 /// Reads the arguments of a call. An error begins with the key that is wrong.
 pub fn parse_arguments<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
+    // `serde` would take the items of an array for the fields.
+    if json.trim_ascii_start().starts_with(b"[") {
+        return Err("expected an object, not an array".to_owned());
+    }
     serde_json::from_slice(json).map_err(|error| {
         let located =
             serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(json));
@@ -238,6 +242,21 @@ impl Call {
         match self.ask(json, Asker::Backend)? {
             Asked::Request(request) => Ok(request),
             Asked::Message(_) | Asked::Typing(_) => Err(Unfit::Denied),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_call_takes_an_array_for_its_arguments() {
+        for call in CALLS {
+            let Err(unfit) = call.ask(br#" ["ada"]"#, Asker::Backend) else {
+                panic!("{} takes an array", call.name);
+            };
+            assert!(unfit.to_string().contains("expected an object"), "{unfit}");
         }
     }
 }
