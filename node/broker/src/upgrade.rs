@@ -9,7 +9,7 @@
 
 pub(crate) mod old_markers;
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
 use wiber_protocol::upkeep::{NEWEST_LOG_FORMAT, OLDEST_SERVED_FORMAT, Upkeep};
 
@@ -21,6 +21,8 @@ use crate::{
 
 /// The pause before a leader tries the first switch again. It can commit only once a majority has answered it.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
+/// A node that has waited this long for the switch of an old log says so in its log.
+const WARN_AFTER: Duration = Duration::from_secs(5);
 
 /// Why the log was not switched.
 #[derive(Debug, thiserror::Error)]
@@ -43,11 +45,20 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         // The wait cannot fail, because the sender lives as long as the replica.
         switched = is_switched => drop(switched),
         () = switch_while_leading(&replica) => return,
+        never = warn_of_waiting(&replica) => match never {},
     }
     if is_old {
         log_switch(before, replica.log_format.current());
     }
     replica.has_served_format.send_replace(true);
+}
+
+async fn warn_of_waiting(replica: &Replica) -> Infallible {
+    tokio::time::sleep(WARN_AFTER).await;
+    if let Some(Unavailable::OutOfService(reason)) = replica.format_obstacle() {
+        tracing::warn!(target: "storage", "{reason}");
+    }
+    pending().await
 }
 
 fn log_switch(before: u32, format: u32) {

@@ -6,8 +6,10 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 use wiber_protocol::{
+    VERSION,
     chat::calls::{Request, Response},
     gateway::{Refusing, UserOutage},
+    upkeep::OLDEST_SERVED_FORMAT,
 };
 
 use super::Store;
@@ -22,6 +24,7 @@ const UNAVAILABLE_AFTER: Duration = Duration::from_secs(3);
 /// The health check waits this long, which is more than an election takes.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_MAJORITY: &str = "This gateway does not reach a majority of the nodes, or they refuse its login.";
+const OLD_FORMAT: &str = "The nodes' log format is older than this gateway needs. Upgrade the nodes.";
 const NO_STATUS: &str =
     "This gateway stores no message, because it gets no status from the nodes' admin ports.";
 const NO_APP_QUEUE: &str =
@@ -44,7 +47,7 @@ impl Store {
         // Any strong read needs a majority, so make an arbitrary one: ask whether the user `-` was removed.
         let (call, until) = (Request::Removal("-".to_owned()), Instant::now() + READY_TIMEOUT);
         match Box::pin(self.client.call(call, until, &mut 0, Response::removal)).await {
-            Err(_) => Err(NO_MAJORITY),
+            Err(_) => Err(self.why_no_answer()),
             Ok(_) if self.free_capacity().is_none() => Err(NO_STATUS),
             Ok(_) if *self.app_queue.borrow() != AppQueueState::Begun => Err(NO_APP_QUEUE),
             Ok(_) if self.has_most_sockets() => Err(NO_SOCKET),
@@ -55,9 +58,24 @@ impl Store {
     /// Fails with the reason if it is known, without asking the nodes, that no user can connect.
     pub(crate) fn check_nodes(&self) -> Result<(), &'static str> {
         if self.people.is_stale() {
-            Err(NO_MAJORITY)
+            Err(self.why_no_answer())
         } else {
             Ok(())
+        }
+    }
+
+    fn why_no_answer(&self) -> &'static str {
+        // A new cluster of this version also has an old format, but only for a moment.
+        let (are_old, _) = self.cluster.map_live_voters(|status| {
+            status.version.as_deref() != Some(VERSION)
+                && status
+                    .log_format
+                    .is_some_and(|format| format < OLDEST_SERVED_FORMAT)
+        });
+        if are_old.contains(&true) {
+            OLD_FORMAT
+        } else {
+            NO_MAJORITY
         }
     }
 
