@@ -1,7 +1,7 @@
 //! The routes that give an overview of topics, groups, queues and workers. Most pass on reports from the leader's admin
 //! port.
 //!
-//! A node may be too old for these reports, or deny them to the gateway's user. The gateway then builds a simpler
+//! A node may deny these reports to the gateway's user. The gateway then builds a simpler
 //! report from the listings of the client port.
 
 mod attention;

@@ -13,13 +13,13 @@ use crate::{
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SettingsOptions {
     /// Start a new group with the oldest record
-    #[arg(long, alias = "start", group = "first")]
+    #[arg(long, group = "first")]
     from_start: bool,
     /// Start a new group with the next record that is published
     #[arg(long, group = "first")]
     new: bool,
     /// Start a new group at this offset
-    #[arg(long, alias = "from", value_name = "N", group = "first")]
+    #[arg(long, value_name = "N", group = "first")]
     offset: Option<u64>,
     /// Start a new group at this time, such as `14:38`, `yesterday` or `10m`
     #[arg(long, value_name = "TIME", group = "first", value_parser = when::parse_since, allow_hyphen_values = true)]

@@ -108,7 +108,6 @@ async fn list_if_own_cluster(
 async fn list_from_node(node: &NodeSpec, timeout: Duration) -> Result<Members, NodeError> {
     match admin::fetch(node, admin::get("/members"), timeout).await {
         Ok((StatusCode::OK, body)) => serde_json::from_slice(&body).map_err(NodeError::Json),
-        Ok((StatusCode::NOT_FOUND, _)) => Err(NodeError::OldVersion),
         Ok((code, _)) => Err(NodeError::Status(code.as_u16())),
         Err(error) => Err(NodeError::Request(error)),
     }

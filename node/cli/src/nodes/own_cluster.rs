@@ -44,8 +44,6 @@ pub(crate) enum NodeError {
     Json(serde_json::Error),
     #[error("{0}")]
     OtherCluster(Doubt),
-    #[error("runs an older version, which does not know this request: upgrade it first")]
-    OldVersion,
     #[error("it knows no leader")]
     NoLeader,
 }

@@ -2,7 +2,7 @@
 
 use wiber_protocol::line::{LineError, Reply, ScheduleReply, WorkRefusal};
 
-use crate::Refusal;
+use crate::{Refusal, refusal::is_from_old_node};
 
 /// Why a request about schedules failed. The request had no effect, except possibly after [`Self::Unknown`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,7 +53,7 @@ impl ScheduleError {
             (Some(ScheduleReply::RunRefused(cause)), _) => Self::RunRefused(cause),
             _ if matches!(Reply::parse(line), Some(Reply::NoSuchGroup { .. })) => Self::NoSuchQueue,
             (_, Some((WorkRefusal::NeedsUpgrade, cause))) => Self::NeedsUpgrade(cause.to_owned()),
-            _ if line == "ERR unknown" => Self::NeedsUpgrade(Refusal::Unsupported.to_string()),
+            _ if is_from_old_node(line) => Self::NeedsUpgrade(Refusal::Unsupported.to_string()),
             _ if let Some(max) = line.strip_prefix("ERR too_large ") => {
                 Self::Invalid(format!("a message of this cluster has at most {max} bytes"))
             }

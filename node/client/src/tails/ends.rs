@@ -100,10 +100,6 @@ async fn ask_in_turn(
     }
     for _ in 0..client.nodes.count() {
         let error = match Wire::connect(client, &client.nodes.get(node), ConnectionPurpose::Reads).await {
-            Ok(wire) if wire.cluster.is_none() => {
-                let reason = "the node is too old to name its cluster: upgrade it";
-                return Err(EndError::Refused(client.prefix_node_name(node, reason)));
-            }
             Ok(mut wire) => match request_topic_ends(&mut wire, open).await {
                 Ok(()) => {
                     client.set_preferred_node(node);

@@ -84,8 +84,6 @@ pub(crate) struct Node {
     pub(crate) news: Vec<(i64, SyncEvent)>,
     /// The process is paused until this time, and handles waiting events afterwards.
     paused_until_ns: i64,
-    /// Whether the node runs an older release, which never sets cluster time back by itself.
-    pub(crate) is_older: bool,
 }
 
 enum Event {
@@ -167,7 +165,6 @@ impl World {
                 last_ns: None,
                 news: Vec::new(),
                 paused_until_ns: 0,
-                is_older: false,
             });
             let start_ns = world.rng.between(0, 300 * MS);
             world.push(start_ns, Event::Look(place, run));
@@ -249,12 +246,7 @@ impl World {
                     return;
                 }
                 let now = self.now_of(to);
-                let mut answer = self.nodes[to].clock_sync.answer_probe(now.mono_ns, &now);
-                if self.nodes[to].is_older || self.nodes[from].is_older {
-                    // Simulate an older release, which neither sends nor understands the announcement that cluster time
-                    // should go back.
-                    answer.may_found &= answer.course.is_none();
-                }
+                let answer = self.nodes[to].clock_sync.answer_probe(now.mono_ns, &now);
                 if let Some(delay_ns) = self.random_delay_ns().filter(|_| !self.cut[to][from]) {
                     let event = Event::Answer {
                         from: to,

@@ -2,7 +2,7 @@
 
 use wiber_protocol::line::{LineError, Reply, WorkRefusal};
 
-use crate::{BatchError, PublishError, Refusal, attempts::GaveUp};
+use crate::{BatchError, PublishError, Refusal, attempts::GaveUp, refusal::is_from_old_node};
 
 /// Why a call of a [`crate::Group`] failed. The call had no effect, except possibly after [`Self::Unknown`] and
 /// [`WorkRefusal::OtherChildren`].
@@ -63,9 +63,8 @@ impl WorkError {
 
     /// Parses a definite refusal into an error. Returns `None` for any other line.
     pub(crate) fn from_refusal_line(line: &str) -> Option<Self> {
-        // These errors mean that the node is too old to know the command. The command cannot be malformed, because the
-        // client validates it before sending.
-        if line == "ERR unknown" || line == "ERR n_must_be_int" || line.starts_with("ERR usage: ") {
+        // The command cannot be malformed, because the client validates it before sending.
+        if is_from_old_node(line) || line.starts_with("ERR usage: ") {
             return Some(Self::Refused(
                 WorkRefusal::NeedsUpgrade,
                 Refusal::Unsupported.to_string(),

@@ -120,40 +120,6 @@ fn a_node_that_restarts_during_the_correction_does_not_keep_the_wrong_time_alive
     }
 }
 
-#[test]
-fn during_an_upgrade_cluster_time_goes_back_as_soon_as_a_majority_of_nodes_can_do_that() {
-    for seed in 0..10 {
-        let mut world = world_ahead_by(seed, LOOPBACK, HOUR_NS);
-        world.nodes[1].is_older = true;
-        world.nodes[2].is_older = true;
-        (0..3).for_each(|node| world.set_wall(node, -HOUR_NS));
-        world.run(5 * SECOND);
-        for _ in 0..600 {
-            world.run(100 * MS);
-            assert!(
-                world.worst_bound_ns().is_some(),
-                "a node gave up the time of the majority"
-            );
-        }
-        assert_eq!(world.cluster_steps(), [0; 3]);
-        let status = world.nodes[0].clock_sync.status(&world.now_of(0));
-        assert!(
-            status
-                .reason
-                .unwrap()
-                .contains("s ahead of the clocks that agree")
-        );
-
-        world.stop(1);
-        world.run(2 * SECOND);
-        world.nodes[1].is_older = false;
-        world.start(1);
-        world.run(2 * SECOND);
-        assert!(world.run_until_correct() < 10 * SECOND);
-        assert_eq!(world.cluster_steps()[2], 1, "the older node follows the majority");
-    }
-}
-
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(64) })]
 
