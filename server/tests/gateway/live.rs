@@ -169,12 +169,12 @@ fn deleted_records_are_reported() {
 fn a_lag_is_reported() {
     let mut lines = Vec::new();
     Reply::Lag {
-        pattern: "t",
+        pattern: "t.*",
         records: 5_000,
     }
     .write(&mut lines);
     let home = with_script(str::from_utf8(&lines).unwrap());
-    let mut socket = Socket::open(home.port, "/live/records/t");
+    let mut socket = Socket::open(home.port, "/live/records/t.*");
     assert_eq!(socket.text(), r#"{"event":"lagging","records":5000}"#);
 }
 
