@@ -62,7 +62,8 @@ fn a_node_gets_a_message_once_with_the_queue_groups_that_it_must_serve() {
     let (client, outbox) = router.add_client();
     subscribe(&mut router, client, "x.*", "here", "1");
     subscribe(&mut router, client, "x.y", "here", "1b");
-    let (from_node, to_node) = (router.add_node(RaftId(2)), router.open_link_to(RaftId(2)));
+    let from_node = router.add_node(RaftId(2));
+    let to_node = router.open_link_to(RaftId(2));
     for (sid, (subject, queue)) in [("x.*", ""), ("x.>", ""), ("x.y", "here"), ("x.y", "there")]
         .iter()
         .enumerate()
@@ -119,7 +120,8 @@ fn subscriptions_beyond_the_limit_are_refused() {
 fn a_stalled_client_is_disconnected_and_messages_for_a_stalled_node_are_dropped() {
     let mut router = Router::new(Arc::default());
     let [(slow, slow_outbox), (fast, fast_outbox)] = [(); 2].map(|()| router.add_client());
-    let (from_node, to_node) = (router.add_node(RaftId(2)), router.open_link_to(RaftId(2)));
+    let from_node = router.add_node(RaftId(2));
+    let to_node = router.open_link_to(RaftId(2));
     for id in [slow, fast, from_node] {
         subscribe(&mut router, id, "x", "", "1");
     }
@@ -200,7 +202,8 @@ fn a_new_connection_of_a_node_replaces_its_earlier_one() {
 fn an_observer_gets_copies_but_is_no_receiver() {
     let mut router = Router::new(Arc::default());
     let (observer, outbox) = router.add_client();
-    let (from_node, to_node) = (router.add_node(RaftId(2)), router.open_link_to(RaftId(2)));
+    let from_node = router.add_node(RaftId(2));
+    let to_node = router.open_link_to(RaftId(2));
     for id in [observer, from_node] {
         subscribe(&mut router, id, ">", &format!("{OBSERVER_GROUP_PREFIX}{id}"), "1");
     }
